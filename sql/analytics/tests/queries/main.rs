@@ -39,6 +39,7 @@ macro_rules! files {
 files! {
     aggregates,
     citext,
+    concurrency,
     constraints,
     ddl,
     dml,

@@ -2,6 +2,7 @@
 //!
 //! Its maps are persistent, so a changed copy costs time and memory only for what differs.
 
+mod compatibility;
 mod index;
 pub(crate) mod inheritance;
 mod load;

@@ -253,7 +253,12 @@ impl Context {
                 if !(is_temporary_schema(&table.schema) && self.session().user.can_write) {
                     self.require_writable(command)?;
                 }
-                self.guard(table.oid);
+                // An update assigns some column, unlike `FOR UPDATE`.
+                if access.kind == AccessKind::Update && access.columns.is_empty() {
+                    self.guard_to_lock(table.oid);
+                } else {
+                    self.guard(table.oid);
+                }
             }
         }
         self.require_maintained_views(accesses).await

@@ -75,6 +75,9 @@ impl Session {
         }
         let is_before_sync = std::mem::take(&mut self.is_before_sync);
         self.start_statement(source)?;
+        if self.scope.transaction.isolation() == Isolation::Serializable {
+            Box::pin(self.defer_if_asked(source)).await?;
+        }
         let keys = self.scope.transaction.key_counts();
         let mut outcome = self
             .run_until_done(source, arguments, is_before_sync)
@@ -82,6 +85,20 @@ impl Session {
         self.copying = Execution::new(&self.scope, &source.statistics, sql, keys)
             .and_then(|execution| count_execution(execution, &mut outcome));
         Ok(outcome)
+    }
+
+    /// Implements `DEFERRABLE`, before a transaction's first query.
+    async fn defer_if_asked(&self, source: &Source) -> Result<()> {
+        let settings = self.scope.session.settings();
+        let is_query = matches!(
+            source.statement,
+            Statement::Planned(..) | Statement::Execute(..)
+        );
+        if is_query && settings.read_only && settings.get("transaction_deferrable")? == "on" {
+            let waiting = self.scope.transaction.take_safe_snapshot();
+            self.scope.interrupt.run(Box::pin(waiting)).await?;
+        }
+        Ok(())
     }
 
     /// Makes attempts until one needs no [restart](crate::evaluation::restart).

@@ -4,7 +4,7 @@ use std::fmt;
 
 use sql_planner::metadata::{Identity, Oid, ReferentialAction, Table, TableKind};
 use sql_planner::objects::{Deferral, OnCommit};
-use sql_storage::{LockMode, LockWait};
+use sql_storage::{LockWait, TableMode};
 use sql_syntax::ast;
 use sql_types::Type;
 
@@ -123,7 +123,7 @@ pub(crate) enum Utility {
     Close(Option<String>),
     Lock {
         tables: Vec<Name>,
-        mode: LockMode,
+        mode: TableMode,
         wait: LockWait,
     },
     CopyFrom {

@@ -1,6 +1,6 @@
 //! Transaction control and utility statements.
 
-use sql_storage::{LockMode, LockWait};
+use sql_storage::{LockWait, TableMode};
 use sql_syntax::ast::{self, Node, Value};
 use sql_types::internal::{Datum, DefaultEnv, Error, Result, Type, quote_ident};
 
@@ -117,11 +117,15 @@ pub(super) fn statement(tree: Node, sql: &str) -> Result<Statement> {
         },
         Node::ClosePortalStmt(close) => Utility::Close(optional(close.portalname)),
         Node::LockStmt(lock) => {
-            // Writers hold `KeyShare`, so every mode that excludes them maps to `Update`.
             let mode = match lock.mode {
-                ..=3 => LockMode::KeyShare,
-                4 => LockMode::NoKeyUpdate,
-                _ => LockMode::Update,
+                1 => TableMode::AccessShare,
+                2 => TableMode::RowShare,
+                3 => TableMode::RowExclusive,
+                4 => TableMode::ShareUpdateExclusive,
+                5 => TableMode::Share,
+                6 => TableMode::ShareRowExclusive,
+                7 => TableMode::Exclusive,
+                _ => TableMode::AccessExclusive,
             };
             let tables = lock.relations.iter().map(Name::from).collect();
             Utility::Lock {

@@ -126,7 +126,7 @@ impl AccessPath {
         };
         let is_in_partition = !Arc::ptr_eq(&path, self);
         if is_in_partition {
-            context.guard_through(self.table(), path.table());
+            context.guard_to_lock_through(self.table(), path.table());
         }
         let Keys::Points(keys) = path.keys(context).await? else {
             return Ok(None);

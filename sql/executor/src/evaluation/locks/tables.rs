@@ -1,7 +1,8 @@
 //! Table locks, which are locks on the key of a table's catalog record.
 //!
-//! A writer takes a *guard*: a shared lock that conflicts only with DDL and `LOCK TABLE`. A reader
-//! takes none, because its snapshot has the table as it was.
+//! A writer takes a *guard*: a shared lock that conflicts only with DDL and `LOCK TABLE`. A
+//! statement that only locks rows takes a weaker one. A reader takes none,
+//! because its snapshot has the table as it was.
 //!
 //! In a database of several stores, the key has a *mirror* in each. A writer guards the table in
 //! one store that it uses anyway, so a transaction within one partition stays within one store. DDL
@@ -9,7 +10,7 @@
 
 use bytes::Bytes;
 use sql_planner::metadata::{Oid, Privilege, Table};
-use sql_storage::{LockMode, LockWait, Place};
+use sql_storage::{Isolation, LockWait, Place, TableMode};
 use sql_types::Result;
 
 use crate::evaluation::restart::restart;
@@ -29,20 +30,35 @@ const WEAK_LOCK_PRIVILEGES: &[Privilege] = &[
 const STRONG_LOCK_PRIVILEGES: &[Privilege] =
     &[Privilege::Update, Privilege::Delete, Privilege::Truncate];
 
+#[derive(Clone, Copy)]
+enum Purpose {
+    Locking,
+    Writing,
+}
+
 impl Context {
     /// Keeps DDL away from a relation until the transaction ends. The lock travels with the next
     /// request.
     pub(crate) fn guard(&self, relation: Oid) {
+        self.guard_for(relation, Purpose::Writing);
+    }
+
+    /// The same for a statement that locks its rows and does not write them.
+    pub(crate) fn guard_to_lock(&self, relation: Oid) {
+        self.guard_for(relation, Purpose::Locking);
+    }
+
+    fn guard_for(&self, relation: Oid, purpose: Purpose) {
         // A suspended query's own transaction ends with its cursor, which would be too early.
         if let Some(fetcher) = self.fetcher() {
-            return fetcher.guard(relation);
+            return fetcher.guard_for(relation, purpose);
         }
         let place = if self.session().database.store.is_distributed() {
             self.catalog().place_of(relation)
         } else {
             Place::HOME
         };
-        self.guard_in(place, relation);
+        self.guard_in(place, relation, purpose);
     }
 
     /// Guards the partitions that have these rows, before those are locked. A split would otherwise
@@ -56,7 +72,7 @@ impl Context {
             if !run[0].starts_with(&own_prefix)
                 && let Some(partition) = self.catalog().table_of_row(&run[0])
             {
-                self.guard(partition.oid);
+                self.guard_for(partition.oid, self.purpose_of(table.oid));
             }
         }
     }
@@ -64,15 +80,63 @@ impl Context {
     /// Guards the target of a statement and the table that has the row, in the store of that row.
     pub(crate) fn guard_through(&self, target: &Table, holder: &Table) {
         let place = Place::of_storage(holder.storage);
-        self.guard_in(place, target.oid);
+        self.guard_in(place, target.oid, Purpose::Writing);
         if holder.oid != target.oid {
-            self.guard_in(place, holder.oid);
+            self.guard_in(place, holder.oid, Purpose::Writing);
         }
     }
 
-    fn guard_in(&self, place: Place, relation: Oid) {
+    /// Like [`Context::guard_through`], for locking a row. A statement that is to write it gets a
+    /// writer's guards at once.
+    pub(crate) fn guard_to_lock_through(&self, target: &Table, holder: &Table) {
+        let place = Place::of_storage(holder.storage);
+        let purpose = self.purpose_of(target.oid);
+        self.guard_in(place, target.oid, purpose);
+        if holder.oid != target.oid {
+            self.guard_in(place, holder.oid, purpose);
+        }
+    }
+
+    fn purpose_of(&self, guarded: Oid) -> Purpose {
+        if let Some(fetcher) = self.fetcher() {
+            return fetcher.purpose_of(guarded);
+        }
+        let key = layout::catalog_key(record::TABLE, guarded);
+        if self.transaction().is_guarded_for_locking(&key) {
+            Purpose::Locking
+        } else {
+            Purpose::Writing
+        }
+    }
+
+    fn guard_in(&self, place: Place, relation: Oid, purpose: Purpose) {
+        let transaction = self.transaction();
         let key = layout::catalog_key(record::TABLE, relation);
-        self.transaction().guard_in(place, key);
+        match purpose {
+            Purpose::Locking => transaction.guard_for_locking_in(place, key),
+            Purpose::Writing => transaction.guard_in(place, key),
+        }
+        if transaction.isolation() != Isolation::ReadCommitted {
+            self.tolerate_harmless_ddl();
+        }
+    }
+
+    /// The transaction keeps its catalog, so a comment or a privilege would otherwise fail it.
+    fn tolerate_harmless_ddl(&self) {
+        let instance = self.session().instance.clone();
+        let database = self.session().database.clone();
+        let old = self.catalog().committed().clone();
+        self.transaction().check_changed_guards_with(move |key| {
+            let instance = instance.clone();
+            let database = database.clone();
+            let old = old.clone();
+            Box::pin(async move {
+                let lookup = database.store.begin(Isolation::ReadCommitted);
+                let newest = instance.catalog(&database, &lookup).await?;
+                let table = layout::split_catalog_key(&key);
+                Ok(table.is_some_and(|(_, table)| old.writes_alike(&newest, table)))
+            })
+        });
     }
 }
 
@@ -81,7 +145,7 @@ impl Scope {
     pub(crate) async fn lock_tables(
         &self,
         names: &[Name],
-        mode: LockMode,
+        mode: TableMode,
         wait: LockWait,
     ) -> Result<()> {
         // This leaves the transaction without a snapshot, which it takes after the wait.
@@ -95,7 +159,7 @@ impl Scope {
                 FEATURE_NOT_SUPPORTED,
                 "LOCK TABLE on \"{name}\", which is not a table, is not supported"
             );
-            if mode == LockMode::KeyShare {
+            if mode <= TableMode::RowExclusive {
                 context.require_privilege(&table, WEAK_LOCK_PRIVILEGES)?;
             } else {
                 context.require_privilege(&table, STRONG_LOCK_PRIVILEGES)?;
@@ -111,7 +175,10 @@ impl Scope {
             }
         }
 
-        let locked = context.transaction().lock_tables(&keys, mode, wait).await?;
+        let locked = context
+            .transaction()
+            .lock_tables_in(&keys, mode, wait)
+            .await?;
         for (key, locked) in keys.iter().zip(locked) {
             // A mirror never has a value. A missing record was dropped during the wait, and its
             // name may now mean another table.

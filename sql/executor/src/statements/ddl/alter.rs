@@ -317,7 +317,7 @@ impl Editor {
                     WRONG_OBJECT_TYPE,
                     "constraint \"{name}\" is not a foreign key or check constraint"
                 );
-                self.validate(oid, Some(name)).await?;
+                Box::pin(self.validate_constraint(oid, name)).await?;
                 self.update(oid, |table| {
                     table
                         .constraints

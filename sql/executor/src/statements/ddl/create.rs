@@ -300,7 +300,7 @@ impl Editor {
             Box::pin(self.place(oid)).await?;
         }
         if let Some((parent, source_partition)) = split {
-            Box::pin(self.finish_split(parent, source_partition)).await?;
+            Box::pin(self.finish_split(parent, source_partition, oid)).await?;
         }
         for template in &templates {
             self.copy_constraints(oid, template).await?;

@@ -23,6 +23,9 @@ impl Editor {
         if_exists: bool,
         cascade: bool,
     ) -> Result<()> {
+        if kind == ObjectKind::Table {
+            Box::pin(self.drop_unfinished_splits()).await?;
+        }
         let mut relations = Vec::new();
         for name in names {
             if kind == ObjectKind::Schema {

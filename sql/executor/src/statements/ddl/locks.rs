@@ -15,18 +15,53 @@ use std::collections::{BTreeSet, HashSet};
 use bytes::Bytes;
 use sql_planner::metadata::{Oid, Table};
 use sql_planner::objects::{Definition, Object};
-use sql_storage::{Isolation, LockMode, LockWait};
+use sql_storage::{Isolation, LockMode, LockWait, TableMode};
+use sql_syntax::ast::Node;
 use sql_types::Result;
 
 use super::Editor;
 use crate::catalog::{self, Catalog, stored};
 use crate::evaluation::restart::restart;
 use crate::foundation::layout::{self, FIRST_FORMAT, record};
+use crate::syntax::{Alteration, Ddl, Rule};
+
+/// How a statement locks the definitions that it changes. Each mode excludes other changes to them.
+/// Otherwise they are PostgreSQL's, which takes `SHARE` for an index and no lock for a privilege.
+pub(super) fn mode_of(ddl: &Ddl) -> TableMode {
+    match ddl {
+        Ddl::Comment { .. } => TableMode::ShareUpdateExclusive,
+        Ddl::CreateIndex(_) => TableMode::ShareRowExclusive,
+        Ddl::Alter { actions, .. } => {
+            let modes = actions.iter().map(mode_of_action);
+            modes.max().unwrap_or(TableMode::AccessExclusive)
+        }
+        Ddl::Object(tree) => {
+            let tree: &Node = tree;
+            match tree {
+                Node::CommentStmt(_) | Node::GrantStmt(_) => TableMode::ShareUpdateExclusive,
+                Node::CreateTrigStmt(_) => TableMode::ShareRowExclusive,
+                _ => TableMode::AccessExclusive,
+            }
+        }
+        _ => TableMode::AccessExclusive,
+    }
+}
+
+fn mode_of_action(action: &Alteration) -> TableMode {
+    match action {
+        Alteration::ValidateConstraint(_) => TableMode::ShareUpdateExclusive,
+        Alteration::EnableTriggers(..) => TableMode::ShareRowExclusive,
+        Alteration::AddConstraint(new) if matches!(new.rule, Rule::References(_)) => {
+            TableMode::ShareRowExclusive
+        }
+        _ => TableMode::AccessExclusive,
+    }
+}
 
 /// What a statement has locked.
 #[derive(Default)]
 pub(super) struct Footprint {
-    /// The definitions that it has locked exclusively.
+    /// The definitions that it has locked in order to change them.
     pub(super) changed: HashSet<Oid>,
     /// Those on which it has a shared lock.
     used: HashSet<Oid>,
@@ -181,11 +216,11 @@ impl Editor {
         Ok(())
     }
 
-    /// Locks a relation or schema for changing it. This waits for the transactions that have
-    /// written to it or depend on it.
+    /// Locks a relation or schema for changing it. In the strongest [mode](mode_of), this waits
+    /// for the transactions that have written to it or depend on it.
     pub(super) async fn lock(&mut self, oid: Oid) -> Result<()> {
         if self.footprint.changed.insert(oid) {
-            self.lock_keys(&self.catalog().lock_keys(oid), LockMode::Update)
+            self.lock_in(&self.catalog().lock_keys(oid), self.mode)
                 .await?;
         }
         Ok(())
@@ -209,6 +244,13 @@ impl Editor {
         } else {
             Ok(())
         }
+    }
+
+    pub(super) async fn lock_in(&self, keys: &[Bytes], mode: TableMode) -> Result<()> {
+        let locking = self
+            .transaction()
+            .lock_descriptors(keys, mode, LockWait::Block);
+        Box::pin(locking).await.map(drop)
     }
 
     pub(super) async fn lock_keys(&self, keys: &[Bytes], mode: LockMode) -> Result<()> {

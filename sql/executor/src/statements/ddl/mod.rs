@@ -43,18 +43,22 @@ mod temporary;
 mod text_search;
 mod triggers;
 mod types;
+mod validation;
 
 use std::sync::Arc;
 
 use sql_planner::metadata::{Constraint, Oid, Privilege, Schema, Table};
 use sql_planner::objects::{Definition, Object, RelationOptions};
-use sql_storage::Transaction;
+use sql_storage::{TableMode, Transaction, View};
 use sql_types::{Error, Result, sqlstate};
 
 pub(crate) use self::indexes::run_concurrently;
 use self::locks::Footprint;
+use crate::catalog::rules::Rules;
 use crate::catalog::{Catalog, Property, stored};
 use crate::evaluation::databases::next_oid;
+use crate::evaluation::query::access::AccessPath;
+use crate::evaluation::query::scan::Cursor;
 use crate::evaluation::restart::may_depend_on_catalog;
 use crate::evaluation::{Context, Scope};
 use crate::foundation::layout::{self, record};
@@ -77,6 +81,7 @@ pub(crate) async fn execute(scope: &mut Scope, ddl: &Ddl, command: &str) -> Resu
     let mut editor = Editor {
         context: scope.context(),
         footprint: Footprint::default(),
+        mode: TableMode::AccessExclusive,
     };
     if is_write {
         editor.begin().await?;
@@ -99,6 +104,8 @@ pub(crate) async fn execute(scope: &mut Scope, ddl: &Ddl, command: &str) -> Resu
 struct Editor {
     context: Arc<Context>,
     footprint: Footprint,
+    /// How it locks what it changes.
+    mode: TableMode,
 }
 
 impl Editor {
@@ -108,6 +115,7 @@ impl Editor {
         for name in predecessors.iter().filter(|_| is_write) {
             Box::pin(self.retire_predecessor(name)).await?;
         }
+        self.mode = locks::mode_of(ddl);
         match ddl {
             Ddl::RetirePredecessor(name) => Box::pin(self.retire_predecessor(name)).await?,
             Ddl::CreateSchema {
@@ -592,6 +600,13 @@ impl Editor {
             suffix = format!("{label}{number}");
         }
     }
+}
+
+/// Reads the rows that a table without partitions has in the snapshot.
+fn snapshot_scan(rules: Arc<Rules>) -> Cursor {
+    let columns = 0..=rules.table.key_position();
+    let path = AccessPath::new(rules, None, columns);
+    Cursor::new(Arc::new(path), View::Statement, None)
 }
 
 fn column_position(table: &Table, name: &str) -> Result<usize> {

@@ -1,7 +1,10 @@
-//! Creates a partition out of part of another. Only the writers of that one wait; all reads and
-//! other writes continue.
+//! Creates a partition out of part of another. All reads and the writes to other partitions
+//! continue. Those to the source do too, until the end of an [`online`] copy.
+
+mod online;
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use sql_planner::metadata::{Oid, Table};
 use sql_planner::objects::PartitionBound;
@@ -12,18 +15,28 @@ use sql_types::Result;
 use super::Editor;
 use super::partitions::conflicts;
 use crate::catalog::partitions::{KeyOrder, convert};
+use crate::catalog::rules::Rules;
+use crate::evaluation::Context;
 use crate::evaluation::query::scan::Cursor;
+use crate::foundation::Row;
 use crate::foundation::layout::{self, record};
 use crate::statements::dml::Writer;
 
+/// The partition that is being split, as it was before.
+pub(super) struct Source {
+    table: Table,
+    rows: Cursor,
+    /// Whether its writers still continue.
+    is_online: bool,
+}
+
 impl Editor {
-    /// Takes the bounds of a new partition from the one that has them, and empties that. Returns
-    /// its rows.
+    /// Takes the bounds of a new partition from the one that has them, and empties that.
     pub(super) async fn begin_split(
         &mut self,
         parent: &Table,
         spec: &ast::PartitionBoundSpec,
-    ) -> Result<(Table, Cursor)> {
+    ) -> Result<Source> {
         let catalog = self.catalog();
         let taken = self.bound(parent, spec)?;
         let order = KeyOrder::of(&catalog, parent)?;
@@ -63,6 +76,7 @@ impl Editor {
             source_partition.name
         );
         self.require_no_pending_checks(&source_partition)?;
+        self.drop_unfinished_splits().await?;
         // These get new records too, but their writers stay correct until they touch the source.
         // Only other DDL has to wait.
         let others = BTreeSet::from_iter(
@@ -79,6 +93,12 @@ impl Editor {
             .await?;
             self.footprint.changed.insert(other);
         }
+        let is_online = self.can_split_online(&source_partition);
+        if is_online {
+            let key = layout::catalog_key(record::TABLE, oid);
+            self.lock_keys(&[key], LockMode::NoKeyUpdate).await?;
+            self.footprint.changed.insert(oid);
+        }
         let rows = self.scan(oid).await?;
         self.update_options(oid, |options| {
             options.partition_of = Some((parent.oid, rest))
@@ -90,8 +110,12 @@ impl Editor {
             .await?
             .unwrap_or(current);
         self.replace_storage_in(place, source_partition.clone())
-            .await
-            .map(|()| (source_partition, rows))
+            .await?;
+        Ok(Source {
+            table: source_partition,
+            rows,
+            is_online,
+        })
     }
 
     /// Stores the source's rows in the partitions to which they now belong. The functions of their
@@ -99,40 +123,58 @@ impl Editor {
     pub(super) async fn finish_split(
         &mut self,
         parent: Oid,
-        (source_partition, cursor): (Table, Cursor),
+        source: Source,
+        new: Oid,
     ) -> Result<()> {
-        let caller = self.act_as_owner(&source_partition)?;
-        let result = self.distribute(parent, &source_partition, cursor).await;
+        let caller = self.act_as_owner(&source.table)?;
+        let result = self.distribute(parent, source, new).await;
         self.act_as(caller).and(result)
     }
 
-    async fn distribute(
-        &self,
-        parent: Oid,
-        source_partition: &Table,
-        mut cursor: Cursor,
-    ) -> Result<()> {
-        let parent = self.catalog().rules(parent)?;
-        while let Some(rows) = cursor.next(&self.context).await? {
-            let routed = rows.into_iter().map(|row| {
-                self.context.route(
-                    parent.clone(),
-                    convert(row, source_partition, &parent.table),
-                )
-            });
-            let mut routed = routed.collect::<Result<Vec<_>>>()?;
-            // The new partition may have further columns that are `NOT NULL`.
-            routed.iter().try_for_each(|(rules, row)| {
-                rules.check_constraints(&self.context, row, |_| false)
-            })?;
-            routed.sort_by_key(|(rules, _)| rules.table.oid);
-            for run in routed.chunk_by_mut(|a, b| a.0.table.oid == b.0.table.oid) {
-                let rows = run.iter_mut().map(|(_, row)| std::mem::take(row)).collect();
-                Writer::load(&self.context, &run[0].0, rows).await?;
+    async fn distribute(&mut self, parent: Oid, mut source: Source, new: Oid) -> Result<()> {
+        if source.is_online {
+            // The copy of a row without a primary key is found by the number of the original.
+            let lacks_key = |table: &Table| table.primary_key().is_none();
+            let can_find_copies = lacks_key(&source.table) || !lacks_key(&self.table(new)?);
+            if can_find_copies && !self.catalog().objects().is_partitioned(new) {
+                return Box::pin(self.copy_online(parent, &source.table, new)).await;
+            }
+            self.exclude_writers(&source.table).await?;
+        }
+        while let Some(rows) = source.rows.next(&self.context).await? {
+            for (rules, rows) in route(&self.context, parent, &source.table, rows)? {
+                Writer::load(&self.context, &rules, rows).await?;
             }
         }
         Ok(())
     }
+
+    async fn exclude_writers(&self, source: &Table) -> Result<()> {
+        let keys = self.catalog().committed().lock_keys(source.oid);
+        self.lock_keys(&keys, LockMode::Update).await
+    }
+}
+
+/// Divides rows of the source among the partitions to which they now belong.
+fn route(
+    context: &Context,
+    parent: Oid,
+    source: &Table,
+    rows: Vec<Row>,
+) -> Result<Vec<(Arc<Rules>, Vec<Row>)>> {
+    let parent = context.catalog().rules(parent)?;
+    let mut routed: Vec<(Arc<Rules>, Vec<Row>)> = Vec::new();
+    for row in rows {
+        let (rules, row) = context.route(parent.clone(), convert(row, source, &parent.table))?;
+        // The new partition may have further columns that are `NOT NULL`.
+        rules.check_constraints(context, &row, |_| false)?;
+        let is_same = |known: &Rules| known.table.oid == rules.table.oid;
+        match routed.iter_mut().find(|(known, _)| is_same(known)) {
+            Some((_, rows)) => rows.push(row),
+            None => routed.push((rules, vec![row])),
+        }
+    }
+    Ok(routed)
 }
 
 /// What is left of a bound without a part of it, if that is one bound.

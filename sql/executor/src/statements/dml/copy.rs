@@ -107,7 +107,7 @@ impl CopyIn {
             context.guard(member.oid);
             member
                 .foreign_keys()
-                .for_each(|(_, key)| context.guard(key.table));
+                .for_each(|(_, key)| context.guard_to_lock(key.table));
         }
         let target = Box::new(Target::new(
             context,

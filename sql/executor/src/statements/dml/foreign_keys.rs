@@ -258,7 +258,7 @@ pub(super) async fn enforce(context: &Context, changes: Vec<KeyChanges>) -> Resu
             }
         }
         for (position, values) in referenced {
-            context.guard(rules.outgoing[position].parent.oid);
+            context.guard_to_lock(rules.outgoing[position].parent.oid);
             checks.push((
                 rules.outgoing[position].clone(),
                 KeyEvent::Referenced,
@@ -295,7 +295,7 @@ pub(super) async fn enforce(context: &Context, changes: Vec<KeyChanges>) -> Resu
 }
 
 impl Link {
-    /// Checks existing child rows during DDL, which has locked both tables.
+    /// Checks existing child rows during DDL, against the newest parents.
     pub(in crate::statements) async fn validate(
         &self,
         context: &Context,
@@ -474,7 +474,8 @@ impl Link {
                     "partition \"{}\" lacks the referenced key", holder.table.name
                 )
             })?;
-            context.guard_through(&self.parent, &holder.table);
+            context.guard_to_lock(self.parent.oid);
+            context.guard_to_lock_through(&self.parent, &holder.table);
             let options = catalog.objects().index_options(holder.table.oid, index.oid);
             entry(&holder.table, index, &options)
         });
@@ -503,14 +504,10 @@ impl Link {
                 .zip(entries)
                 .filter_map(|(table, entry)| Some(layout::referenced_key(table.as_ref()?, &entry?)))
                 .collect();
-            transaction
-                .lock_keys(&rows, LockMode::KeyShare, LockWait::Block)
-                .await?;
+            transaction.lock_referenced_keys(&rows).await?;
         }
         if event != KeyEvent::Restricted {
-            let parents = transaction
-                .lock_keys(&keys, LockMode::KeyShare, LockWait::Block)
-                .await?;
+            let parents = transaction.lock_referenced_keys(&keys).await?;
             if transaction.isolation() != Isolation::ReadCommitted
                 && parents
                     .iter()

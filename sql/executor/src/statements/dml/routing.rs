@@ -1,14 +1,17 @@
-//! Routes rows to the partitions that must store them.
+//! Routes rows to the partitions that must store them, also when a split copies them there.
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use sql_types::internal::{Datum, Result};
 
-use super::format_values;
+use super::deferred::verify_written;
+use super::writer::{Change, Version};
+use super::{Writer, format_values};
 use crate::catalog::partitions::{Partitions, convert};
 use crate::catalog::rules::Rules;
 use crate::evaluation::Context;
-use crate::foundation::Row;
+use crate::foundation::{Row, layout};
 
 impl Context {
     /// The table that must store a row of this one, and the row in its order.
@@ -74,5 +77,65 @@ impl Partitions {
             .iter()
             .map(|part| part.eval(row, &context.eval()))
             .collect()
+    }
+}
+
+/// A row's copy in another partition has a key that follows from the row alone, so it can be
+/// deleted again. Like [`Writer::load`], these enforce only the indexes. The rows must end with
+/// their keys.
+impl Writer {
+    pub(crate) async fn insert_copies(&mut self, rows: Vec<Row>) -> Result<()> {
+        let mut changes = Vec::with_capacity(rows.len());
+        let mut keys = Vec::with_capacity(rows.len());
+        for row in rows {
+            let copy = self.copy_of(row)?;
+            keys.push(copy.key.clone());
+            changes.push(Change {
+                old: None,
+                new: Some(copy),
+            });
+        }
+        self.write(&changes).await?;
+        for index in &self.rules.indexes {
+            if index.is_checked_later() {
+                verify_written(&self.context, &self.rules, index.definition.oid, &keys).await?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn delete_copies(&mut self, rows: Vec<Row>) -> Result<()> {
+        let mut changes = Vec::with_capacity(rows.len());
+        for row in rows {
+            changes.push(Change {
+                old: Some(self.copy_of(row)?),
+                new: None,
+            });
+        }
+        self.write(&changes).await
+    }
+
+    fn copy_of(&self, row: Row) -> Result<Version> {
+        let table = &self.rules.table;
+        let key = match table.primary_key() {
+            Some(index) => {
+                let columns = index.keys.iter().filter_map(|key| key.column());
+                layout::key(index.storage, columns.map(|position| &row[position]))
+            }
+            // Row numbers are unique in the whole database.
+            None => {
+                let original = layout::row_key(table, &row)?;
+                [
+                    &table.storage.to_be_bytes(),
+                    &original[layout::PREFIX_BYTES..],
+                ]
+                .concat()
+            }
+        };
+        let key = Bytes::from(key);
+        let indexes = self.rules.indexes.iter();
+        let entries = indexes.map(|index| index.entry(&self.context, &row, &key));
+        let entries = entries.collect::<Result<_>>()?;
+        Ok(Version { row, key, entries })
     }
 }

@@ -2,7 +2,7 @@
 
 use sql_planner::metadata::{Index, Oid, Table};
 use sql_planner::objects::IndexOptions;
-use sql_storage::LockMode;
+use sql_storage::{LockMode, TableMode};
 use sql_types::Result;
 
 use super::concurrent::supports_concurrent_build;
@@ -30,6 +30,7 @@ pub(super) fn targets(context: &Context, target: &ReindexTarget) -> Result<Vec<(
     };
     let mut named = None;
     let editor = Editor {
+        mode: TableMode::AccessExclusive,
         context: context.shared(),
         footprint: Default::default(),
     };
