@@ -1,7 +1,7 @@
 //! Exports request traces to an OpenTelemetry collector once a second.
 //!
 //! Each request is a span with one child per latency phase, named by OpenTelemetry's database
-//! conventions.
+//! conventions. A SQL statement is a span without children.
 
 use crate::answer::{integer, parts, text};
 use crate::config::Collector;
@@ -9,6 +9,7 @@ use crate::otlp::{Exporter, attribute, scope, traces_url};
 use crate::pool::{Pool, PoolError};
 use serde_json::{Value as Json, json};
 use std::hash::{BuildHasher, RandomState};
+use std::net::SocketAddr;
 use std::time::Duration;
 use wire::Value;
 
@@ -61,13 +62,14 @@ pub(crate) async fn export(pool: Pool, collector: Collector, resource: Json) {
     let writer = Writer::new(&collector);
     loop {
         tokio::time::sleep(EVERY).await;
-        let Ok(Ok(spans)) = pool
-            .ask_as_gateway(&["GATEWAY", "TRACES"])
-            .await
-            .map(|reply| writer.spans(reply))
-        else {
-            continue;
-        };
+        let requests = pool.ask_as_gateway(&["GATEWAY", "TRACES"]).await;
+        let mut spans = requests
+            .and_then(|reply| writer.spans(reply))
+            .unwrap_or_default();
+        let statements = pool.ask_as_gateway(&["GATEWAY", "SQL", "SPANS"]).await;
+        for statement in statements.and_then(parts).unwrap_or_default() {
+            spans.extend(writer.statement_span(statement).ok().flatten());
+        }
         if !spans.is_empty() {
             exporter
                 .send(&json!({
@@ -121,10 +123,7 @@ impl Writer {
         };
         let parent = text(parent)?;
         let error = text(error)?;
-        let (trace, above) = match split(&parent) {
-            Some((trace, above, _)) => (trace.to_owned(), above.to_owned()),
-            None => (self.id() + &self.id(), String::new()),
-        };
+        let (trace, above) = self.ancestry(&parent);
         let command = text(command)?.replace('|', " ").to_uppercase();
         let own = self.id();
         let received_ns = integer(received_ns)?;
@@ -156,14 +155,7 @@ impl Writer {
                 number("server.port", server.port().into()),
             ]);
         }
-        let mut status = json!({});
-        if !error.is_empty() {
-            attributes.extend([
-                attribute("db.response.status_code", &error),
-                attribute("error.type", &error),
-            ]);
-            status = json!({"code": STATUS_ERROR, "message": error});
-        }
+        let status = status(&error, &mut attributes);
         spans.push(json!({
             "traceId": trace,
             "spanId": own,
@@ -178,6 +170,75 @@ impl Writer {
         spans.append(&mut children);
         Ok(())
     }
+
+    /// The span of a SQL statement, unless its `traceparent` is not valid.
+    fn statement_span(&self, reply: Value) -> Result<Option<Json>, PoolError> {
+        let Ok([started_ns, ns, texts @ ..]) = <[Value; 8]>::try_from(parts(reply)?) else {
+            return Err(PoolError::Odd);
+        };
+        let [parent, client, application, database, query, sqlstate] = texts.map(text);
+        let (parent, database, query) = (parent?, database?, query?);
+        if !parent.is_empty() && parent_of(&parent).is_none() {
+            return Ok(None);
+        }
+        let (trace, above) = self.ancestry(&parent);
+        let mut words = query.split(|next: char| !next.is_ascii_alphabetic());
+        let keyword = words.find(|word| !word.is_empty());
+        let operation = keyword.unwrap_or_default().to_ascii_uppercase();
+        let mut attributes = vec![
+            attribute("db.system.name", "corewheel"),
+            attribute("db.operation.name", &operation),
+            attribute("db.namespace", &database),
+            attribute("db.query.text", &query),
+        ];
+        if let Ok(client) = client?.parse::<SocketAddr>() {
+            attributes.extend([
+                attribute("client.address", &client.ip().to_string()),
+                number("client.port", client.port().into()),
+            ]);
+        }
+        if let Some(server) = self.collector.server {
+            attributes.push(attribute("server.address", &server.ip().to_string()));
+        }
+        let application = application?;
+        if !application.is_empty() {
+            attributes.push(attribute("corewheel.application_name", &application));
+        }
+        let status = status(&sqlstate?, &mut attributes);
+        let started_ns = integer(started_ns)?;
+        Ok(Some(json!({
+            "traceId": trace,
+            "spanId": self.id(),
+            "parentSpanId": above,
+            "name": format!("{operation} {database}"),
+            "kind": KIND_SERVER,
+            "startTimeUnixNano": started_ns.to_string(),
+            "endTimeUnixNano": started_ns.saturating_add(integer(ns)?).to_string(),
+            "attributes": attributes,
+            "status": status,
+        })))
+    }
+
+    /// The trace and the parent span in a `traceparent`, or else a new trace.
+    fn ancestry(&self, parent: &str) -> (String, String) {
+        match split(parent) {
+            Some((trace, above, _)) => (trace.to_owned(), above.to_owned()),
+            None => (self.id() + &self.id(), String::new()),
+        }
+    }
+}
+
+/// The status of a span with this error code, which is empty for success. A failure also has
+/// attributes.
+fn status(error: &str, attributes: &mut Vec<Json>) -> Json {
+    if error.is_empty() {
+        return json!({});
+    }
+    attributes.extend([
+        attribute("db.response.status_code", error),
+        attribute("error.type", error),
+    ]);
+    json!({"code": STATUS_ERROR, "message": error})
 }
 
 /// OTLP encodes 64-bit integers as JSON strings.

@@ -185,6 +185,11 @@ impl<'a, K: Kernel> CommandContext<'a, K> {
             .filter(|db| self.is_memory_full(Some(*db)))
     }
 
+    /// Adds the request of another process to this core's slow log.
+    pub(super) fn log_slow(&mut self, entry: telemetry::slowlog::SlowRequest) {
+        self.core.executor.slowlog.insert(entry);
+    }
+
     /// Turns on per-stage timing of requests on this core.
     pub(super) fn time_requests(&mut self) {
         self.core.executor.times_requests = true;

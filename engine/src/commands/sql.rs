@@ -11,6 +11,7 @@ use netio::Kernel;
 use shards::acl::by_number;
 use shards::command::{errors, find};
 use shards::{Db, Slot};
+use telemetry::sql_statements::{FIELDS, Statement};
 use wire::{Args, Reply};
 
 /// - `ATTACH store` gives the connection full access, and returns the core that owns the store.
@@ -28,6 +29,9 @@ use wire::{Args, Reply};
 /// - `AUDIT user origin result database statement` adds to the audit log.
 /// - `METRICS value...` stores the process's counters.
 /// - `CUSTOM database (is-counter name value)...` records the metrics of its WebAssembly functions.
+/// - `STATEMENTS field...` takes slow and traced [statements](Statement). It returns the slow log's
+///   threshold, `trace-sample`, and whether spans are exported.
+/// - `SPANS` gives the gateway the traced statements since its last call.
 pub(super) fn serve<K: Kernel>(
     ctx: &mut CommandContext<'_, K>,
     request: &Request,
@@ -165,7 +169,55 @@ pub(super) fn serve<K: Kernel>(
                 }));
             reply.ok();
         }
+        (b"STATEMENTS", _) => record_statements(ctx, args, &mut reply),
+        (b"SPANS", 3) => write_spans(&ctx.shared().sql.spans.take(), &mut reply),
         _ => reply.error(errors::SYNTAX),
+    }
+}
+
+fn record_statements<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    args: Args<'_>,
+    reply: &mut Reply<'_>,
+) {
+    let fields: Vec<&[u8]> = args.iter_from(3).collect();
+    let (records, rest) = fields.as_chunks::<FIELDS>();
+    let statements: Option<Vec<_>> = records.iter().map(Statement::parse).collect();
+    let (Some(statements), []) = (statements, rest) else {
+        return reply.error(errors::SYNTAX);
+    };
+    // The process learns of a new threshold only from the reply.
+    let slower_than_us = ctx.settings().slowlog_slower_than_us;
+    for statement in statements {
+        let is_still_slow = u64::try_from(slower_than_us).is_ok_and(|us| statement.ns / 1000 >= us);
+        if statement.is_slow && is_still_slow {
+            ctx.log_slow(statement.to_slow_request());
+        }
+        if statement.is_traced {
+            ctx.shared().sql.spans.push(statement);
+        }
+    }
+    reply.array(3);
+    reply.integer(slower_than_us);
+    reply.integer(ctx.settings().trace_sample.into());
+    reply.integer(ctx.shared().sql.spans.is_collected().into());
+}
+
+fn write_spans(statements: &[Statement], reply: &mut Reply<'_>) {
+    reply.array(statements.len());
+    for statement in statements {
+        let texts = [
+            &statement.parent,
+            &statement.client_addr,
+            &statement.application,
+            &statement.database,
+            &statement.text,
+            &statement.sqlstate,
+        ];
+        reply.array(2 + texts.len());
+        reply.integer(statement.started_unix_ns as i64);
+        reply.integer(statement.ns as i64);
+        texts.iter().for_each(|text| reply.bulk(text.as_bytes()));
     }
 }
 

@@ -20,3 +20,4 @@ pub mod redaction;
 pub mod request_trace;
 pub mod slowlog;
 pub mod sql;
+pub mod sql_statements;

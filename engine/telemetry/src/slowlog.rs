@@ -119,7 +119,8 @@ impl Slowlog {
         self.insert(SlowRequest::new(args, ns, at_ms))
     }
 
-    fn insert(&mut self, entry: SlowRequest) -> SlowlogRef {
+    /// Logs a complete entry and assigns its ID.
+    pub fn insert(&mut self, entry: SlowRequest) -> SlowlogRef {
         let id = self.id_next.fetch_add(1, Ordering::Relaxed);
         self.requests.push_front(SlowRequest { id, ..entry });
         self.requests.truncate(self.entries_max);

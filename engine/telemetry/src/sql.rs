@@ -1,7 +1,8 @@
-//! The metrics that the SQL process reports once a second.
+//! What the SQL process reports: its metrics once a second, and the spans of its statements.
 
 use super::prometheus::catalog::{self, Metric};
 use super::prometheus::{Sample, Scrape};
+use super::sql_statements::Spans;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -18,13 +19,16 @@ const METRICS: [Metric; 9] = [
     catalog::SQL_QUERY_FALLBACKS_TOTAL,
 ];
 
-/// The last report, if there was one.
 #[derive(Default)]
-pub struct SqlMetrics(OnceLock<[AtomicU64; METRICS.len()]>);
+pub struct SqlMetrics {
+    /// The last report, if there was one.
+    values: OnceLock<[AtomicU64; METRICS.len()]>,
+    pub spans: Spans,
+}
 
 impl SqlMetrics {
     pub fn set(&self, values: impl Iterator<Item = u64>) {
-        self.0
+        self.values
             .get_or_init(Default::default)
             .iter()
             .zip(values)
@@ -32,7 +36,10 @@ impl SqlMetrics {
     }
 
     pub fn collect(&self, out: &mut Scrape) {
-        for (metric, value) in METRICS.into_iter().zip(self.0.get().into_iter().flatten()) {
+        for (metric, value) in METRICS
+            .into_iter()
+            .zip(self.values.get().into_iter().flatten())
+        {
             let value = value.load(Ordering::Relaxed);
             out.add(
                 metric,

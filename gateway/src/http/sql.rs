@@ -72,7 +72,8 @@ pub(super) async fn query(
         "user": user,
         "token": token,
         "database": database,
-        "query": body.query
+        "query": body.query,
+        "traceparent": session.caller.trace,
     });
     let is_off = |_| {
         ApiError::new(

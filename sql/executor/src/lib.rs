@@ -81,7 +81,7 @@ pub mod internal {
     pub use crate::evaluation::session_state::{Notice, Status};
     pub use crate::evaluation::statistics::{ColumnSummary, TableStatistics, selectivity};
     pub use crate::evaluation::usage::{
-        IndexAdvice, StatementFilter, StatementKey, StatementTotals,
+        IndexAdvice, StatementFilter, StatementKey, StatementTotals, normalize,
     };
     pub use crate::foundation::interrupt::Canceller;
     pub use crate::foundation::names::PREDEFINED_ROLES;

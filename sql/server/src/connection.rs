@@ -17,10 +17,13 @@ use pgwire::messages::response::{
 use pgwire::messages::startup::ParameterStatus;
 use results::Formats;
 use rewind::Rewind;
-use sql_executor::internal::{Events, Outcome, Status, leave_io_thread, return_to_io_thread};
+use sql_executor::internal::{
+    Events, Outcome, Parsed, Status, leave_io_thread, return_to_io_thread,
+};
 use sql_types::{Budget, Error, Result, sqlstate};
 use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
+use std::time::Instant;
 
 /// A longer message counts toward the session's memory, and is handled off the I/O threads.
 const SHORT_MESSAGE_BYTES: usize = 8 * 1024;
@@ -204,21 +207,14 @@ impl Connection {
         self.portals.remove("");
         let statements = self.client.session.parse_query(sql).await?;
         for (index, statement) in statements.iter().enumerate() {
-            let _timer = self.client.time_statement();
-            if statements.len() == 1 && self.wire.charset.is_none() {
-                self.client.session.expect_sync();
-            }
-            let result = self.client.session.run(statement).await;
-            let outcome = self.client.audit(statement.text(sql), result).await?;
-            if let Outcome::Rows { columns, .. } = &outcome {
-                self.describe_rows(Some(columns), &Formats::default())?;
-            }
-            let tag = self.send_outcome(outcome, &Formats::default()).await?;
-            // The last tag shows the client that the implicit transaction has committed.
-            if index + 1 == statements.len() {
-                self.client.session.sync().await?;
-            }
-            self.complete(tag)?;
+            let started = Instant::now();
+            let text = statement.text(sql);
+            let result = self
+                .run_statement(statement, text, index, statements.len())
+                .await;
+            self.client
+                .count_statement(started, text, sql, result.as_ref().err());
+            result?;
             self.wire.flush_if_full().await?;
         }
         if statements.is_empty() {
@@ -226,6 +222,30 @@ impl Connection {
         } else {
             Ok(())
         }
+    }
+
+    /// Runs one of the `count` statements of a simple query.
+    async fn run_statement(
+        &mut self,
+        statement: &Parsed,
+        text: &str,
+        index: usize,
+        count: usize,
+    ) -> Result<()> {
+        if count == 1 && self.wire.charset.is_none() {
+            self.client.session.expect_sync();
+        }
+        let result = self.client.session.run(statement).await;
+        let outcome = self.client.audit(text, result).await?;
+        if let Outcome::Rows { columns, .. } = &outcome {
+            self.describe_rows(Some(columns), &Formats::default())?;
+        }
+        let tag = self.send_outcome(outcome, &Formats::default()).await?;
+        // The last tag shows the client that the implicit transaction has committed.
+        if index + 1 == count {
+            self.client.session.sync().await?;
+        }
+        self.complete(tag)
     }
 
     fn complete(&mut self, tag: Option<String>) -> Result<()> {

@@ -6,13 +6,13 @@ use crate::connection::row_tag;
 use crate::server::{Client, Server};
 use crate::startup::may_contain_token;
 use serde::{Deserialize, Serialize};
-use sql_executor::internal::{Outcome, Status, leave_io_thread, with_offloading};
+use sql_executor::internal::{Outcome, Parsed, Status, leave_io_thread, with_offloading};
 use sql_storage::Identity;
 use sql_types::{Error, Result, sqlstate};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use subtle::ConstantTimeEq;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{UnixListener, UnixStream};
@@ -32,6 +32,8 @@ struct Request {
     origin: SocketAddr,
     database: String,
     query: String,
+    /// Set if the request is traced.
+    traceparent: Option<String>,
 }
 
 #[derive(Default, Serialize)]
@@ -108,6 +110,7 @@ async fn run_session(
     )
     .await?;
     client.set_token(request.token.filter(|token| may_contain_token(token)));
+    client.trace_parent = request.traceparent;
     let canceller = client.session.canceller();
     let revoked = client.revoked.clone();
     let cancel_when_unwanted = async {
@@ -133,44 +136,11 @@ async fn run_statements(client: &mut Client, sql: &str) -> Result<Vec<Table>> {
         .parse_query(sql_types::utf8(sql.as_bytes())?)
         .await?
     {
-        let _timer = client.time_statement();
-        let result = client.session.run(&statement).await;
-        let mut table = Table::default();
-        match client.audit(statement.text(sql), result).await? {
-            Outcome::Empty => continue,
-            Outcome::Done(tag) | Outcome::Deallocate(_, tag) => table.tag = tag.to_string(),
-            Outcome::CopyIn { .. } | Outcome::CopyOut { .. } => {
-                return Err(Error::unsupported("COPY over HTTP"));
-            }
-            Outcome::Rows {
-                columns,
-                mut rows,
-                command,
-            } => {
-                let env = client.session.environment();
-                let mut count = 0;
-                while let Some(batch) = rows.next_batch().await? {
-                    count += batch.len();
-                    for row in batch {
-                        if table.rows.len() < ROWS_MAX && bytes < REPLY_BYTES {
-                            let values = row.iter().zip(&*columns);
-                            let texts: Vec<_> = values
-                                .map(|(value, column)| {
-                                    (!value.is_null()).then(|| value.to_text(column.ty, &*env))
-                                })
-                                .collect();
-                            bytes += 4 * (texts.len() + 1)
-                                + texts.iter().flatten().map(String::len).sum::<usize>();
-                            table.rows.push(texts);
-                        }
-                    }
-                }
-                table.columns = columns.iter().map(|column| column.name.clone()).collect();
-                table.tag = row_tag(command, count);
-                table.is_truncated = count > table.rows.len();
-            }
-        }
-        tables.push(table);
+        let started = Instant::now();
+        let text = statement.text(sql);
+        let result = run_statement(client, &statement, text, &mut bytes).await;
+        client.count_statement(started, text, sql, result.as_ref().err());
+        tables.extend(result?);
     }
     client.session.sync().await?;
     match client.session.status() {
@@ -180,4 +150,50 @@ async fn run_statements(client: &mut Client, sql: &str) -> Result<Vec<Table>> {
             "the request ended without COMMIT, so its transaction was rolled back",
         )),
     }
+}
+
+/// `bytes` is the size of the reply so far.
+async fn run_statement(
+    client: &mut Client,
+    statement: &Parsed,
+    text: &str,
+    bytes: &mut usize,
+) -> Result<Option<Table>> {
+    let result = client.session.run(statement).await;
+    let mut table = Table::default();
+    match client.audit(text, result).await? {
+        Outcome::Empty => return Ok(None),
+        Outcome::Done(tag) | Outcome::Deallocate(_, tag) => table.tag = tag.to_string(),
+        Outcome::CopyIn { .. } | Outcome::CopyOut { .. } => {
+            return Err(Error::unsupported("COPY over HTTP"));
+        }
+        Outcome::Rows {
+            columns,
+            mut rows,
+            command,
+        } => {
+            let env = client.session.environment();
+            let mut count = 0;
+            while let Some(batch) = rows.next_batch().await? {
+                count += batch.len();
+                for row in batch {
+                    if table.rows.len() < ROWS_MAX && *bytes < REPLY_BYTES {
+                        let values = row.iter().zip(&*columns);
+                        let texts: Vec<_> = values
+                            .map(|(value, column)| {
+                                (!value.is_null()).then(|| value.to_text(column.ty, &*env))
+                            })
+                            .collect();
+                        *bytes += 4 * (texts.len() + 1)
+                            + texts.iter().flatten().map(String::len).sum::<usize>();
+                        table.rows.push(texts);
+                    }
+                }
+            }
+            table.columns = columns.iter().map(|column| column.name.clone()).collect();
+            table.tag = row_tag(command, count);
+            table.is_truncated = count > table.rows.len();
+        }
+    }
+    Ok(Some(table))
 }

@@ -1,5 +1,8 @@
 //! What all sessions share: the list of clients, metrics and auditing.
 
+mod reports;
+
+use self::reports::{Execution, Origin, Reports};
 use crate::Setup;
 use crate::shares::is_within_share;
 use crate::tls::Certificates;
@@ -32,6 +35,7 @@ pub(crate) struct Server {
     clients: Mutex<HashMap<i32, Entry>>,
     next_process_id: AtomicI32,
     metrics: Metrics,
+    reports: Reports,
 }
 
 #[derive(Clone)]
@@ -95,6 +99,7 @@ impl Server {
             ),
         ]);
         analytics.start_worker(&instance)?;
+        let (reports, queued_reports) = Reports::new();
         let server = Arc::new(Server {
             setup,
             storage,
@@ -103,7 +108,10 @@ impl Server {
             clients: Default::default(),
             next_process_id: 1.into(),
             metrics: Default::default(),
+            reports,
         });
+        let own = server.clone();
+        tokio::spawn(async move { own.reports.send(queued_reports, &own.storage).await });
         tokio::spawn(server.clone().report_metrics(analytics));
         tokio::spawn(server.clone().revoke_sessions());
         Ok(server)
@@ -200,6 +208,8 @@ pub(crate) struct Client {
     pub(crate) process_id: i32,
     pub(crate) cancel_key: i32,
     pub(crate) revoked: CancellationToken,
+    /// The `traceparent` of the HTTP request that the session serves.
+    pub(crate) trace_parent: Option<String>,
     server: Arc<Server>,
     user: String,
     database: String,
@@ -267,6 +277,7 @@ impl Client {
             process_id,
             cancel_key,
             revoked,
+            trace_parent: None,
             server: server.clone(),
             user,
             database,
@@ -281,12 +292,37 @@ impl Client {
         }
     }
 
-    /// Counts a statement, and its time until the result is dropped.
-    pub(crate) fn time_statement(&self) -> StatementTimer {
-        StatementTimer {
-            server: self.server.clone(),
-            started: Instant::now(),
+    /// Counts a statement that has ended, and reports it if it is slow or traced. Its `text` is
+    /// part of the client's `message`.
+    pub(crate) fn count_statement(
+        &self,
+        started: Instant,
+        text: &str,
+        message: &str,
+        error: Option<&Error>,
+    ) {
+        let Server {
+            metrics, reports, ..
+        } = &*self.server;
+        let ns = started.elapsed().as_nanos() as u64;
+        let number = metrics.statements.fetch_add(1, Relaxed);
+        metrics.statement_ns.fetch_add(ns, Relaxed);
+        if !reports.is_watched(ns) {
+            return;
         }
+        let execution = Execution {
+            number,
+            ns,
+            text,
+            message,
+            sqlstate: error.map(|error| error.code),
+            parent: self.trace_parent.as_deref(),
+        };
+        reports.consider(&execution, || Origin {
+            peer: self.peer,
+            application: self.session.setting("application_name").unwrap_or_default(),
+            database: self.database.clone(),
+        });
     }
 
     pub(crate) fn count_error(&self, error: &Error) {
@@ -346,20 +382,5 @@ impl Client {
 impl Drop for Client {
     fn drop(&mut self) {
         self.server.clients().remove(&self.process_id);
-    }
-}
-
-pub(crate) struct StatementTimer {
-    server: Arc<Server>,
-    started: Instant,
-}
-
-impl Drop for StatementTimer {
-    fn drop(&mut self) {
-        self.server.metrics.statements.fetch_add(1, Relaxed);
-        self.server
-            .metrics
-            .statement_ns
-            .fetch_add(self.started.elapsed().as_nanos() as u64, Relaxed);
     }
 }

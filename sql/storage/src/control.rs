@@ -415,6 +415,19 @@ impl Storage {
         .map(drop)
     }
 
+    /// Reports slow and traced statements, each as the fields of the engine's
+    /// `telemetry::sql_statements`. Returns `slowlog-log-slower-than`, `trace-sample`, and 1 if
+    /// spans are exported.
+    #[doc(hidden)]
+    pub async fn report_statements(&self, fields: &[String]) -> Result<[i64; 3]> {
+        let command = Args::of(&["GATEWAY", "SQL", "STATEMENTS"]);
+        let reply = self
+            .call_node(fields.iter().fold(command, Args::arg))
+            .await?;
+        let [slower_than_us, trace_sample, exports_spans] = reply.fields()?.map(Reply::integer);
+        Ok([slower_than_us?, trace_sample?, exports_spans?])
+    }
+
     /// Publishes custom metrics of a database's functions. A key is whether the metric is a
     /// counter, and its name.
     #[doc(hidden)]

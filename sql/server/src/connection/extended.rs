@@ -8,11 +8,12 @@ use pgwire::messages::extendedquery::{
     BindComplete, CloseComplete, ParseComplete, PortalSuspended,
 };
 use sql_executor::internal::{
-    Outcome, Prepared, Row, Rows, Status, is_plain_parameter, leave_io_thread,
+    Outcome, Prepared, Row, Rows, Session, Status, is_plain_parameter, leave_io_thread,
 };
 use sql_types::internal::{Budget, Datum, Error, Result, Type, TypeArena, sqlstate};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::time::Instant;
 
 const STATEMENTS_MAX: usize = 16_384;
 const PORTALS_MAX: usize = 1024;
@@ -188,7 +189,15 @@ impl Connection {
         match &mut portal.state {
             State::Bound(parameters) => {
                 let parameters = std::mem::take(parameters);
-                self.start_portal(&mut portal, parameters, limit).await?;
+                let started = Instant::now();
+                let result = self.start_portal(&mut portal, parameters, limit).await;
+                let error = result.as_ref().err();
+                // After that error, the statement runs again.
+                if !error.is_some_and(Session::is_outdated_description) {
+                    let text = &portal.statement.sql;
+                    self.client.count_statement(started, text, "", error);
+                }
+                result?;
             }
             _ => {
                 self.client.session.resume();
@@ -228,7 +237,6 @@ impl Connection {
         parameters: Vec<Datum>,
         limit: Option<usize>,
     ) -> Result<()> {
-        let _timer = self.client.time_statement();
         let session = &mut self.client.session;
         let prepared = &portal.statement.prepared;
         // Converting the rows to another encoding could fail after the commit.

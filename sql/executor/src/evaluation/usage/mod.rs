@@ -13,6 +13,7 @@ use sql_planner::metadata::Table;
 
 pub use self::advice::IndexAdvice;
 pub(crate) use self::advice::{Advisor, ScanReport};
+pub use self::normalize::normalize;
 pub(crate) use self::statements::{CachedEntry, Execution, Statements};
 pub use self::statements::{StatementFilter, StatementKey, StatementTotals};
 use super::Context;

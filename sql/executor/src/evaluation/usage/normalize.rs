@@ -10,7 +10,7 @@ const TEXT_BYTES_MAX: usize = 4096;
 
 /// Returns an identifier that ignores constants, spacing and the case of keywords, and the text
 /// with a parameter for each constant.
-pub(super) fn normalize(sql: &str) -> (i64, String) {
+pub fn normalize(sql: &str) -> (i64, String) {
     let parameters = sql_syntax::tokens(sql)
         .filter_map(|token| sql[token].strip_prefix('$')?.parse::<u32>().ok());
     let mut number = u64::from(parameters.max().unwrap_or(0));
