@@ -73,10 +73,13 @@ CREATE FUNCTION locked() RETURNS SETOF t LANGUAGE sql STABLE AS 'SELECT * FROM t
 CREATE FUNCTION down(n int) RETURNS SETOF int LANGUAGE sql STABLE STRICT AS 'SELECT n UNION ALL SELECT d FROM down(nullif(n - 1, 0)) d';
 SELECT * FROM down(3);
 
+CREATE VIEW unnamed AS SELECT * FROM ids(2), named(), pairs(1), anonymous() AS (k int, l varchar) WHERE k = 1;
+ALTER FUNCTION pairs RENAME TO couples; SELECT * FROM unnamed; DROP VIEW unnamed;
+
 -- Privileges and policies are those of the caller, in a view too.
 CREATE FUNCTION whose() RETURNS name LANGUAGE sql SECURITY DEFINER AS 'SELECT current_user';
 CREATE FUNCTION all_ids() RETURNS SETOF int LANGUAGE sql STABLE SECURITY DEFINER AS 'SELECT id FROM t';
-CREATE VIEW listed AS SELECT * FROM ids(0) i; GRANT SELECT ON listed TO ann;
+CREATE VIEW listed AS SELECT * FROM ids(0); GRANT SELECT ON listed TO ann;
 ann: SELECT whose() = current_user, same(1, 1); SELECT * FROM all_ids(); SELECT * FROM ids(0); SELECT * FROM listed;
 GRANT SELECT (id) ON t TO ann; ALTER TABLE t ENABLE ROW LEVEL SECURITY; CREATE POLICY odd ON t USING (same(id % 2, 1));
 ann: SELECT * FROM ids(0); SELECT * FROM listed; SELECT id FROM rows_from(0); SELECT * FROM all_ids();

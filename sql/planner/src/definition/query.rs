@@ -553,6 +553,7 @@ impl Printer<'_> {
                 from.alias
                     .iter()
                     .for_each(|alias| self.alias(" ", &alias.aliasname, &[]));
+                self.implicit_alias(from);
                 self.text("(");
                 self.list(&from.coldeflist, ", ", |printer, column| {
                     let Ast::ColumnDef(column) = column else {
@@ -565,7 +566,11 @@ impl Printer<'_> {
                 self.text(")");
                 &None
             }
-            Ast::RangeFunction(from) => self.functions(from).map(|()| &from.alias)?,
+            Ast::RangeFunction(from) => {
+                self.functions(from)?;
+                self.implicit_alias(from);
+                &from.alias
+            }
             Ast::JoinExpr(join) => self
                 .join(join, is_leading && join.alias.is_none())
                 .map(|()| &join.alias)?,
@@ -575,6 +580,17 @@ impl Printer<'_> {
             .iter()
             .for_each(|alias| self.alias(" ", &alias.aliasname, &alias.colnames));
         Ok(())
+    }
+
+    /// A routine is stored as its OID, so the name that it gives to its rows must be spelled out.
+    fn implicit_alias(&mut self, from: &ast::RangeFunction) {
+        let is_named = |alias: &ast::Alias| !alias.aliasname.is_empty();
+        if let Ast::FuncCall(call) = &from.functions[0].items()[0]
+            && self.notes.callees.contains_key(&call.location.0)
+            && !from.alias.as_ref().is_some_and(is_named)
+        {
+            self.alias(" ", call.funcname.name(), &[]);
+        }
     }
 
     fn functions(&mut self, from: &ast::RangeFunction) -> Result<()> {
