@@ -4,6 +4,9 @@
 //! to real sessions, and `engine` serves the real stores to those sessions. `released` and
 //! `type_lifetimes` use the same stores for what a file cannot show.
 
+// Proving that a session's future is `Send` follows every call down to the socket.
+#![recursion_limit = "256"]
+
 mod engine;
 mod format;
 mod released;
