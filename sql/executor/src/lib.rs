@@ -79,7 +79,9 @@ pub mod internal {
         Activity, Events, HeldLock, NamedStatement,
     };
     pub use crate::evaluation::session_state::{Notice, Status};
-    pub use crate::evaluation::statistics::{ColumnSummary, TableStatistics, selectivity};
+    pub use crate::evaluation::statistics::{
+        COUNTED_PARTITIONS, ColumnSummary, TableStatistics, selectivity,
+    };
     pub use crate::evaluation::usage::{
         IndexAdvice, StatementFilter, StatementKey, StatementTotals, normalize,
     };

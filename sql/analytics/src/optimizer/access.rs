@@ -83,10 +83,22 @@ impl Optimizer<'_> {
         let relation = self.estimates.relation(plan)?;
         // In a lookup, the executor finds the partitions of each key by itself.
         if relation.partitions.is_empty() || goal.is_lookup() {
-            self.read_table(relation, scan, goal)
-        } else {
-            self.read_partitions(relation, scan, goal)
+            return self.read_table(relation, scan, goal);
         }
+        // The executor reads no more partitions than the first rows need.
+        let is_read_in_turn =
+            goal.fraction < 1.0 && self.follows_partition_key(relation, scan, goal);
+        let whole = is_read_in_turn.then(|| self.read_table(relation, scan, goal));
+        goal.cheapest([self.read_partitions(relation, scan, goal), whole.flatten()])
+    }
+
+    fn follows_partition_key(&self, relation: &Relation, scan: &TableScan, goal: &Goal) -> bool {
+        let Some(goal) = goal.translate(|value| over_table_row(scan, value)) else {
+            return false;
+        };
+        let filter = relation.filter.clone();
+        let ordered = Scan::ordered(self.context, &scan.table, filter, Vec::new(), &goal.order);
+        relation.partitions.len() > 1 && ordered.is_ok_and(|path| path.follows_partition_key())
     }
 
     fn read_partitions(&self, relation: &Relation, scan: &TableScan, goal: &Goal) -> Option<Tree> {
@@ -149,7 +161,9 @@ impl Optimizer<'_> {
             let ordered =
                 Scan::ordered(context, &read.scan.table, filter, Vec::new(), &read.order).ok()?;
             is_approximate = ordered.is_approximate();
-            if !ordered.is_ordered() || (is_approximate && !goal.is_limited) {
+            // To read all the rows of many partitions, sorting is cheaper than merging.
+            let merges_all = !ordered.is_stored() && fraction >= 1.0;
+            if !ordered.is_ordered() || (is_approximate && !goal.is_limited) || merges_all {
                 return None;
             }
             // The relation's estimate comes from counted keys, so it is better where it applies.

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use futures::future::try_join_all;
-use sql_executor::internal::{Context, Estimate, Scan, TableStatistics, selectivity};
+use sql_executor::internal::{
+    COUNTED_PARTITIONS, Context, Estimate, Scan, TableStatistics, selectivity,
+};
 use sql_planner::internal::{Comparison, Expr, ExprKind, Node, Plan, TableScan};
 use sql_planner::metadata::Table;
 use sql_types::Error;
@@ -57,11 +59,20 @@ impl Relation {
         if partition_paths.len() > PARTITIONS_MAX {
             partition_paths.clear();
         }
-        let partitions = partition_paths
-            .into_iter()
-            .map(|partition| Self::of_path(partition, Vec::new(), execution));
+        let tables: Vec<_> = partition_paths.iter().map(|own| own.source().0).collect();
+        let statistics = context.partition_statistics(&tables).await?;
+        let counts_keys = tables.len() <= COUNTED_PARTITIONS;
+        let partitions = partition_paths.into_iter().zip(statistics);
+        let partitions = partitions
+            .map(|(path, own)| Self::of_path(path, own, Vec::new(), counts_keys, execution));
         let partitions = try_join_all(partitions).await?;
-        Self::of_path(path, partitions, execution).await
+        let statistics = if partitions.is_empty() {
+            path.statistics(context).await?
+        } else {
+            let parts: Vec<_> = partitions.iter().map(|part| &part.statistics).collect();
+            context.combined_statistics(path.source().0, &parts)
+        };
+        Self::of_path(path, statistics, partitions, true, execution).await
     }
 
     fn of_system_table(table: Arc<Table>, filter: Option<Expr>, context: &Context) -> Self {
@@ -94,16 +105,21 @@ impl Relation {
         }
     }
 
-    async fn of_path(path: Scan, partitions: Vec<Self>, execution: &Execution) -> Result<Self> {
+    /// `counts_keys` allows requests that count the ranges of an index.
+    async fn of_path(
+        path: Scan,
+        statistics: TableStatistics,
+        partitions: Vec<Self>,
+        counts_keys: bool,
+        execution: &Execution,
+    ) -> Result<Self> {
         let context = &*execution.context;
         let (table, filter) = path.source();
-        let statistics = if partitions.is_empty() {
-            path.statistics(context).await?
+        let extent = if counts_keys {
+            path.extent(context, &statistics).await?
         } else {
-            let parts: Vec<_> = partitions.iter().map(|part| &part.statistics).collect();
-            context.combined_statistics(table, &parts)
+            path.guess_extent(context, &statistics)
         };
-        let extent = path.extent(context, &statistics).await?;
         let mut estimate = path.estimate(extent, &statistics);
         if !partitions.is_empty() {
             estimate.rows = partitions.iter().map(|part| part.estimate.rows).sum();

@@ -4,6 +4,7 @@
 //! constants for its outer columns.
 
 mod decorrelate;
+mod partition_keys;
 mod pushdown;
 mod semi_join;
 
@@ -17,6 +18,9 @@ use sql_types::{NO_TYPMOD, Type};
 
 pub(crate) use self::pushdown::can_inline;
 use self::pushdown::push_down;
+
+/// A condition that moves down into a join reaches that join's other input in the next pass.
+const IMPLICATION_PASSES_MAX: usize = 3;
 
 pub(crate) type Columns = BTreeMap<ColumnId, Type>;
 
@@ -40,7 +44,15 @@ pub(crate) fn simplify(mut plan: Plan, context: &Context, decorrelation: bool) -
         context,
         decorrelation.then_some(&prevents_decorrelation),
     );
-    push_down(plan, Vec::new())
+    plan = push_down(plan, Vec::new());
+    let partition_keys = partition_keys::key_columns(&plan, context);
+    for _ in 0..IMPLICATION_PASSES_MAX {
+        if partition_keys.is_empty() || !partition_keys::add_implied(&mut plan, &partition_keys) {
+            break;
+        }
+        plan = push_down(plan, Vec::new());
+    }
+    plan
 }
 
 fn prepare(

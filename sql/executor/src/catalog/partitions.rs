@@ -2,16 +2,18 @@
 //! is a table that may order its columns differently.
 
 mod order;
+mod pruning;
 
 use std::collections::BTreeMap;
 
 use sql_planner::binder::sort_key;
-use sql_planner::internal::{Comparison, Expr};
+use sql_planner::internal::Expr;
 use sql_planner::metadata::{Oid, Table};
 use sql_planner::objects::{Constant, PartitionBound, RangeLimit, Strategy};
 use sql_types::internal::{Datum, Result, partition_hash, released_partition_hash};
 
 pub(crate) use self::order::KeyOrder;
+pub(crate) use self::pruning::Restriction;
 use super::Catalog;
 use super::rules::bind_key;
 use crate::foundation::Row;
@@ -20,8 +22,8 @@ use crate::foundation::Row;
 pub(crate) struct Partitions {
     pub(crate) key: Vec<Expr>,
     pub(crate) order: KeyOrder,
-    /// What an inequality with the first key part compares, if that is not the value.
-    pub(crate) first_sort_key: Option<Expr>,
+    /// By key part, what an inequality compares, if that is not the value.
+    pub(crate) sort_keys: Vec<Option<Expr>>,
     strategy: Strategy,
     pub(crate) has_postgres_hash: bool,
     /// In the order of their bounds, which have their [comparable](KeyOrder::bound) form.
@@ -66,12 +68,15 @@ impl Partitions {
             .iter()
             .map(|key| bind_key(catalog, table, key))
             .collect::<Result<Vec<_>>>()?;
-        let first_collation = Some(order.collation(0)).filter(|own| !own.is_bytewise());
-        let first_sort_key = first_collation.map(|collation| sort_key(&key[0], collation));
+        let sort_keys = key.iter().enumerate().map(|(part, value)| {
+            let collation = Some(order.collation(part)).filter(|own| !own.is_bytewise());
+            collation.map(|own| sort_key(value, own)).transpose()
+        });
+        let sort_keys = sort_keys.collect::<Result<_>>()?;
         Ok(Some(Self {
             key,
             order,
-            first_sort_key: first_sort_key.transpose()?,
+            sort_keys,
             strategy: *strategy,
             has_postgres_hash: objects.options(table.oid).has_postgres_hash,
             listed: values.collect(),
@@ -128,48 +133,6 @@ impl Partitions {
             .iter()
             .map(|(oid, bound)| (*oid, bound))
             .chain(self.default.map(|oid| (oid, &PartitionBound::Default)))
-    }
-
-    /// The partitions that may have rows whose first key part compares in each of these ways with
-    /// one of the values.
-    pub(crate) fn candidates(&self, conditions: &[(Comparison, Vec<Datum>)]) -> Vec<Oid> {
-        if let ([_], Some((_, values))) = (
-            &self.key[..],
-            conditions
-                .iter()
-                .find(|(how, values)| *how == Comparison::Eq && values.len() == 1),
-        ) {
-            return self.find(values).into_iter().collect();
-        }
-        let may_hold =
-            |oid: Oid, bound: &PartitionBound, comparison: Comparison, value: &Datum| match bound {
-                _ if comparison == Comparison::Eq && self.key.len() == 1 => {
-                    self.find(std::slice::from_ref(value)) == Some(oid)
-                }
-                PartitionBound::List(values) => {
-                    values.iter().any(|own| comparison.holds(own.0.cmp(value)))
-                }
-                PartitionBound::Range([lower, upper]) => {
-                    let value = self.order.limit(0, value);
-                    let reaches_down = lower[0] <= value;
-                    let reaches_up = value < upper[0] || (value == upper[0] && upper.len() > 1);
-                    match comparison {
-                        Comparison::Lt => lower[0] < value,
-                        Comparison::LtEq => reaches_down,
-                        Comparison::Eq => reaches_down && reaches_up,
-                        _ => reaches_up,
-                    }
-                }
-                _ => true,
-            };
-        let kept = self.bounds().filter(|(oid, bound)| {
-            conditions.iter().all(|(comparison, values)| {
-                values
-                    .iter()
-                    .any(|value| may_hold(*oid, bound, *comparison, value))
-            })
-        });
-        kept.map(|(oid, _)| oid).collect()
     }
 }
 

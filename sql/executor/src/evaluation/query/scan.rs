@@ -1,5 +1,7 @@
 //! Reading the rows of one table.
 
+mod partitions;
+
 use std::collections::{HashSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -10,9 +12,9 @@ use sql_planner::metadata::TableKind;
 use sql_storage::{KeyRange, ScanOptions, Search, Transaction, View};
 use sql_types::internal::{Datum, Result};
 
+use self::partitions::PartitionScan;
 use super::access::{AccessPath, Keys, Needs};
 use super::nearest::NearestRows;
-use crate::catalog::partitions::convert;
 use crate::catalog::rules::Rules;
 use crate::evaluation::Context;
 use crate::evaluation::explain::Stage;
@@ -54,8 +56,7 @@ pub(crate) struct Cursor {
     seen: Option<(HashSet<Bytes>, Budget)>,
     /// Rows that have been read, and for which a filter with side effects has yet to be evaluated.
     untested: VecDeque<Row>,
-    /// The partitions that are left to read.
-    partitions: VecDeque<Cursor>,
+    partitions: Option<Box<PartitionScan>>,
     report: ScanReport,
     /// How many rows the caller expects to need.
     expected_rows: Option<usize>,
@@ -192,29 +193,13 @@ impl Cursor {
     ) -> futures::future::BoxFuture<'a, Result<Option<Vec<Row>>>> {
         Box::pin(async move {
             if !std::mem::replace(&mut self.started, true) {
-                let paths = self.path.partitions(context).await?;
-                self.partitions = paths
-                    .into_iter()
-                    .map(|path| Self::new(path, self.view, Some(self.first_page)))
-                    .collect();
+                let scan = PartitionScan::start(&self.path, self.view, self.first_page, context);
+                self.partitions = Some(Box::new(scan.await?));
             }
-            while let Some(cursor) = self.partitions.front_mut() {
-                let rows = cursor.next(context).await?;
-                context.count_rows(
-                    &*self.path,
-                    Stage::Partition(cursor.path.table().oid),
-                    rows.as_ref().map_or(0, Vec::len),
-                );
-                if let Some(rows) = rows {
-                    return Ok(Some(
-                        rows.into_iter()
-                            .map(|row| convert(row, cursor.path.table(), self.path.table()))
-                            .collect(),
-                    ));
-                }
-                self.partitions.pop_front();
+            match &mut self.partitions {
+                Some(scan) => scan.next(context).await,
+                None => Ok(None),
             }
-            Ok(None)
         })
     }
 

@@ -11,11 +11,10 @@ use sql_types::{Result, Type, quote_ident};
 
 use super::access::{AccessPath, Keys, column_in};
 use super::scan::{Cursor, project};
-use crate::catalog::partitions::translate;
 use crate::evaluation::Context;
 use crate::evaluation::explain::{Estimate, PlanNode, Stage, expr_text};
 use crate::evaluation::statistics::{TableStatistics, selectivity};
-use crate::foundation::{Row, RowStream, layout};
+use crate::foundation::{Row, RowStream};
 
 /// How many key ranges an estimate counts.
 const SAMPLED_RANGES: usize = 4;
@@ -170,6 +169,12 @@ impl Scan {
         self.path.is_ordered()
     }
 
+    /// Whether that order starts like the table's partition key, so that the first rows may need
+    /// only one partition.
+    pub fn follows_partition_key(&self) -> bool {
+        self.path.follows_partition_key()
+    }
+
     /// Whether it gets that order from a vector index, which may miss rows.
     pub fn is_approximate(&self) -> bool {
         self.path.nearest().is_some()
@@ -225,32 +230,14 @@ impl Scan {
         let mut leaves = Vec::new();
         while let Some(path) = pending.pop() {
             if path.rules.partitions.is_none() {
-                let filter = self
-                    .path
-                    .filter
-                    .clone()
-                    .map(|filter| translate(filter, self.path.table(), path.table()));
                 leaves.push(Self {
-                    path: Arc::new(AccessPath::new(path.rules.clone(), filter, [])),
+                    path,
                     columns: Vec::new(),
                 });
                 continue;
             }
-            // Planning must not run subqueries.
-            let known = path
-                .filter
-                .iter()
-                .flat_map(Expr::conjuncts)
-                .filter(|test| !test.needs_io())
-                .cloned()
-                .collect();
-            pending.extend(
-                AccessPath::new(path.rules.clone(), Some(Expr::and(known)), [])
-                    .partitions(context)
-                    .await?
-                    .into_iter()
-                    .rev(),
-            );
+            let chosen = path.planned_partitions(context).await?;
+            pending.extend(chosen.paths.into_iter().rev());
         }
         Ok(Some(leaves))
     }
@@ -266,17 +253,9 @@ impl Scan {
         let Some(partitions) = self.partitions(context).await? else {
             return context.table_statistics(&self.path.rules.table).await;
         };
-        let ranges: Vec<_> = partitions
-            .iter()
-            .map(|partition| layout::range(partition.path.table().storage))
-            .collect();
-        let counts = try_join_all(
-            ranges
-                .iter()
-                .map(|range| context.session().database.store.count(range)),
-        )
-        .await?;
-        Ok(TableStatistics::of_size(counts.iter().sum::<u64>() as f64))
+        let tables: Vec<_> = partitions.iter().map(|own| own.source().0).collect();
+        let sizes = context.partition_sizes(&tables).await?;
+        Ok(TableStatistics::of_size(sizes.iter().sum::<u64>() as f64))
     }
 
     /// Counts the committed keys that the scan reads, or guesses them if that would take more than
@@ -466,9 +445,11 @@ impl AccessPath {
                 partition.explain(estimate, &|_| None, context),
             ));
         }
+        let is_merged = self.planned_partitions(context).await?.must_merge;
+        let node_type = if is_merged { "Merge Append" } else { "Append" };
         let node = PlanNode {
-            title: self.describe(),
-            ..PlanNode::new("Append", estimate, inputs).on(&self.table().name)
+            title: format!("{node_type} on {}", self.table().name),
+            ..PlanNode::new(node_type, estimate, inputs).on(&self.table().name)
         };
         Ok(context.measured(&**self, Stage::Scan, node))
     }

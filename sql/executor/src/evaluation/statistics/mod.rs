@@ -2,6 +2,7 @@
 //! takes when it needs one.
 
 mod column;
+mod partitions;
 mod selectivity;
 
 use std::collections::HashMap;
@@ -15,6 +16,8 @@ use sql_planner::metadata::{Oid, Table};
 use sql_types::internal::{Datum, Result, TypeArena};
 
 pub use self::column::ColumnSummary;
+pub use self::partitions::COUNTED_PARTITIONS;
+use self::partitions::Sizes;
 pub use self::selectivity::selectivity;
 use super::Context;
 use crate::catalog::partitions::is_aligned;
@@ -45,6 +48,8 @@ struct Sample {
     /// Keeps the types of its columns, because a sample outlives its catalog.
     _types: TypeArena,
     table_rows: u64,
+    /// How many rows it would have if the table had enough.
+    rows_wanted: usize,
     rows: Vec<(Bytes, Bytes)>,
     bytes: usize,
     taken: Instant,
@@ -52,9 +57,18 @@ struct Sample {
     columns: Vec<OnceLock<Option<ColumnSummary>>>,
 }
 
-/// The samples of a process, by database and table.
+/// What a process has learned about its tables.
 #[derive(Default)]
-pub(crate) struct Samples(Mutex<HashMap<(Oid, Oid), Arc<Sample>>>);
+pub(crate) struct Samples {
+    /// By database and table.
+    by_table: Mutex<HashMap<(Oid, Oid), Arc<Sample>>>,
+    partition_sizes: Sizes,
+}
+
+/// Whether a table's number of rows has changed enough to make its statistics unreliable.
+fn has_changed(rows_before: u64, rows: u64) -> bool {
+    rows.abs_diff(rows_before) as f64 > GROWTH_MAX * rows_before as f64
+}
 
 impl TableStatistics {
     /// Statistics without distributions.
@@ -84,7 +98,12 @@ impl TableStatistics {
 }
 
 impl Sample {
-    fn new(table: &Arc<Table>, table_rows: u64, rows: Vec<(Bytes, Bytes)>) -> Arc<Self> {
+    fn new(
+        table: &Arc<Table>,
+        table_rows: u64,
+        rows_wanted: usize,
+        rows: Vec<(Bytes, Bytes)>,
+    ) -> Arc<Self> {
         let columns = table
             .columns
             .iter()
@@ -99,6 +118,7 @@ impl Sample {
             table: table.clone(),
             _types: table.columns.iter().map(|column| column.ty).collect(),
             table_rows,
+            rows_wanted,
             rows,
             bytes,
             taken: Instant::now(),
@@ -107,7 +127,7 @@ impl Sample {
     }
 
     fn is_current(&self, table: &Arc<Table>, rows: u64) -> bool {
-        let has_grown = rows.abs_diff(self.table_rows) as f64 > GROWTH_MAX * self.table_rows as f64;
+        let has_grown = has_changed(self.table_rows, rows);
         Arc::ptr_eq(&self.table, table) && !has_grown && self.taken.elapsed() < SAMPLE_LIFETIME
     }
 
@@ -140,7 +160,7 @@ impl Sample {
 
 impl Samples {
     fn insert(&self, key: (Oid, Oid), sample: Arc<Sample>) -> Arc<Sample> {
-        let mut samples = lock(&self.0);
+        let mut samples = lock(&self.by_table);
         samples.insert(key, sample.clone());
         samples.retain(|_, sample| sample.taken.elapsed() < SAMPLE_LIFETIME);
         let mut bytes: usize = samples.values().map(|sample| sample.bytes).sum();
@@ -181,7 +201,7 @@ impl Context {
         let key = (self.catalog().database().oid, members);
         let table_rows = parts.iter().map(|own| own.table_rows).sum::<u64>();
         let samples = &self.session().instance.samples;
-        let known = lock(&samples.0)
+        let known = lock(&samples.by_table)
             .get(&key)
             .filter(|sample| sample.is_current(table, table_rows))
             .cloned();
@@ -197,7 +217,10 @@ impl Context {
             });
             let copies = rows
                 .map(|(key, value)| (Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)));
-            samples.insert(key, Sample::new(table, table_rows, copies.collect()))
+            samples.insert(
+                key,
+                Sample::new(table, table_rows, SAMPLE_ROWS, copies.collect()),
+            )
         });
         TableStatistics {
             sample: Some(sample),
@@ -208,24 +231,36 @@ impl Context {
     /// Counts the rows that a table stores itself, and samples them unless a recent sample still
     /// fits.
     pub async fn table_statistics(&self, table: &Arc<Table>) -> Result<TableStatistics> {
+        let range = layout::range(table.storage);
+        let table_rows = self.session().database.store.count(&range).await?;
+        self.sampled(table, table_rows, SAMPLE_ROWS).await
+    }
+
+    /// The statistics of a table of known size, from a sample of at least `rows_wanted`.
+    async fn sampled(
+        &self,
+        table: &Arc<Table>,
+        table_rows: u64,
+        rows_wanted: usize,
+    ) -> Result<TableStatistics> {
         let store = &self.session().database.store;
         let samples = &self.session().instance.samples;
         let key = (self.catalog().database().oid, table.oid);
         let range = layout::range(table.storage);
-        let table_rows = store.count(&range).await?;
         let uncommitted = if self.transaction().has_written(&range) {
             UNCOMMITTED_ROWS
         } else {
             0.0
         };
-        let mut sample = lock(&samples.0)
+        let mut sample = lock(&samples.by_table)
             .get(&key)
             .filter(|sample| sample.is_current(table, table_rows))
+            .filter(|sample| sample.rows_wanted >= rows_wanted)
             .cloned();
         if sample.is_none() && table_rows > 0 && store.is_level_4() {
             leave_io_thread().await;
             // The seed is fixed, so that equal data gives equal plans.
-            let count = SAMPLE_ROWS.min(table_rows as usize);
+            let count = rows_wanted.min(table_rows as usize);
             let positions = rand::seq::index::sample(
                 &mut SmallRng::seed_from_u64(0),
                 table_rows as usize,
@@ -235,10 +270,10 @@ impl Context {
                 .sample(
                     &range,
                     &Vec::from_iter(positions.iter().map(|position| position as u64)),
-                    SAMPLE_BYTES_MAX,
+                    SAMPLE_BYTES_MAX / SAMPLE_ROWS * rows_wanted,
                 )
                 .await?;
-            sample = Some(samples.insert(key, Sample::new(table, table_rows, rows)));
+            sample = Some(samples.insert(key, Sample::new(table, table_rows, rows_wanted, rows)));
         }
         Ok(TableStatistics {
             sample,

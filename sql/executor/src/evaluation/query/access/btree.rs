@@ -10,6 +10,7 @@ use sql_types::internal::{Datum, Result};
 
 use super::Keys;
 use super::condition::{Condition, Form, RowComparison, literal_prefix, same_value, sorted_value};
+use super::partitions::Route;
 use super::selectivity::{DEFAULT_SELECTIVITY, selectivity};
 use crate::catalog::rules::BoundIndex;
 use crate::evaluation::Context;
@@ -27,6 +28,8 @@ pub(super) struct BtreeSearch {
     equalities: Vec<Condition>,
     bounds: Vec<Condition>,
     row_bounds: Vec<RowBound>,
+    /// In a partition, what the listed values of a key part must pass to be searched for.
+    routes: Vec<(usize, Route)>,
 }
 
 /// A row comparison whose first fields are the key parts after the equalities. The conjunct stays
@@ -74,7 +77,26 @@ impl BtreeSearch {
             equalities,
             bounds,
             row_bounds,
+            routes: Vec::new(),
         }
+    }
+
+    /// Leaves the values of other partitions out of its lists.
+    pub(super) fn follow_routes(&mut self, table: &Table, index: &BoundIndex, routes: &[Route]) {
+        for (part, key) in index.keys.iter().enumerate() {
+            // The list of such a part has sort keys, which cannot be routed.
+            let column = key
+                .as_column()
+                .filter(|_| index.nondeterministic_key(part).is_none());
+            let is_routed = |route: &&Route| column.is_some() && route.column_in(table) == column;
+            let own = routes.iter().filter(is_routed);
+            self.routes.extend(own.map(|route| (part, route.clone())));
+        }
+    }
+
+    fn may_be_stored(&self, part: usize, value: &Datum) -> bool {
+        let mut routes = self.routes.iter();
+        !value.is_null() && routes.all(|(own, route)| *own != part || route.accepts(value))
     }
 
     /// The conjuncts that it uses, each with whether the keys imply it.
@@ -202,7 +224,7 @@ impl BtreeSearch {
                         .as_array()
                         .into_iter()
                         .flatten()
-                        .filter(|value| !value.is_null());
+                        .filter(|value| self.may_be_stored(part, value));
                     let values: BTreeSet<_> =
                         values.map(|value| index.encode(part, [value])).collect();
                     exact =

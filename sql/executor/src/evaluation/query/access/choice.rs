@@ -67,11 +67,38 @@ impl Demand<'_> {
         } else {
             f64::INFINITY
         });
-        if self.rules.partitions.is_some() {
-            scan
-        } else {
-            self.improve(scan, conjuncts, 0)
+        if self.rules.partitions.is_none() {
+            return self.improve(scan, conjuncts, 0);
         }
+        // Each partition has the table's indexes. To read them all, sorting is cheaper than merging
+        // small pages.
+        let may_merge = self.limited && !conjuncts.iter().any(|conjunct| conjunct.is_volatile());
+        let is_ordered = may_merge
+            && self
+                .improve(Choice::scan(scan.cost), conjuncts, 0)
+                .is_sorted();
+        Choice {
+            backward: is_ordered.then_some(false),
+            ..scan
+        }
+    }
+
+    /// For a partition, whose table has promised the order, if there is one.
+    pub(super) fn choose_in_order(self, conjuncts: &[&Expr]) -> Choice {
+        let best = self.choose(conjuncts);
+        if self.order.is_empty() || best.is_sorted() {
+            return best;
+        } else if self.rules.partitions.is_some() {
+            return Choice {
+                backward: Some(false),
+                ..best
+            };
+        }
+        let searches = (0..self.rules.indexes.len()).filter_map(|own| self.search(own, conjuncts));
+        let sorted = searches.filter(Choice::is_sorted);
+        sorted
+            .min_by(|a, b| a.cost.total_cmp(&b.cost))
+            .unwrap_or_else(|| Self { order: &[], ..self }.choose(conjuncts))
     }
 
     /// Uses one index if it helps at all.
@@ -215,6 +242,12 @@ fn alternatives(expr: &Expr) -> Vec<&Expr> {
 }
 
 impl Choice {
+    /// Whether a B-tree yields the requested order.
+    fn is_sorted(&self) -> bool {
+        let is_btree = |search: &IndexSearch| matches!(search.method, Method::Btree(_));
+        self.backward.is_some() && self.searches.iter().all(is_btree)
+    }
+
     fn scan(cost: f64) -> Self {
         Self {
             searches: Vec::new(),

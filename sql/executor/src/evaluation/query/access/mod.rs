@@ -7,31 +7,31 @@ mod btree;
 mod choice;
 mod condition;
 mod nearest;
+mod partitions;
+mod pruning;
 mod selectivity;
 mod terms;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
-use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use sql_planner::internal::{Comparison, Expr, ExprKind, SortKey};
-use sql_planner::metadata::{Oid, Table};
+use sql_planner::metadata::Table;
 use sql_storage::{KeyRange, View};
 use sql_types::internal::{Datum, Result, Type};
 
 use self::choice::{Choice, Demand, IndexSearch, Method};
-use self::condition::{Condition, Form, RowComparison};
-use crate::catalog::partitions::{position_in, translate};
+use self::condition::RowComparison;
+use self::partitions::PartitionPaths;
 use crate::catalog::rules::{BoundIndex, Rules};
 use crate::evaluation::Context;
 use crate::evaluation::query::nearest::NearestSearch;
-use crate::foundation::offload::leave_io_thread;
-use crate::foundation::{layout, lock};
+use crate::foundation::layout;
 
 /// The most keys and ranges of a union. Beyond it, the table is scanned.
 const UNION_KEYS_MAX: usize = 1 << 20;
-const CACHED_PARTITIONS_MAX: usize = 256;
 
 /// How to find the rows of one table that pass a filter.
 pub(crate) struct AccessPath {
@@ -44,8 +44,7 @@ pub(crate) struct AccessPath {
     /// Enough unless the keys are not exact.
     pub(crate) needs: Needs,
     choice: Choice,
-    /// The paths through the partitions that executions have chosen.
-    partitions: Mutex<BTreeMap<Oid, Arc<AccessPath>>>,
+    partitions: PartitionPaths,
     /// How many rows the last execution has read, before the filter.
     pub(crate) last_rows_read: AtomicUsize,
 }
@@ -98,7 +97,7 @@ impl AccessPath {
             limited,
         }
         .choose(&conjuncts);
-        Self::with_choice(rules, filter, columns, choice)
+        Self::with_choice(rules, filter, columns, choice).with_order(order)
     }
 
     /// Finds the keys of the rows with one index, or else with a scan.
@@ -133,7 +132,7 @@ impl AccessPath {
             wanted: Vec::new(),
             needs: Needs::Row,
             choice,
-            partitions: Mutex::default(),
+            partitions: PartitionPaths::default(),
             last_rows_read: AtomicUsize::new(usize::MAX),
         };
         path.set_columns(columns);
@@ -293,63 +292,6 @@ impl AccessPath {
         }
     }
 
-    /// The paths through the partitions that may have matching rows.
-    pub(crate) async fn partitions(&self, context: &Context) -> Result<Vec<Arc<Self>>> {
-        let Some(partitions) = &self.rules.partitions else {
-            return Ok(Vec::new());
-        };
-        let conjuncts = self.conjuncts();
-        let mut found: Vec<_> = Condition::all(&partitions.key[0], &conjuncts)
-            .filter(|found| !matches!(found.form, Form::Null | Form::Pattern))
-            .collect();
-        // The bounds are not in the order of their bytes.
-        if let Some(sort_key) = &partitions.first_sort_key {
-            found.retain(|condition| condition.comparison == Comparison::Eq);
-            found.extend(Condition::all(sort_key, &conjuncts));
-        }
-        let mut conditions = Vec::new();
-        for condition @ Condition {
-            comparison, form, ..
-        } in found
-        {
-            let value = condition.value(context).await?;
-            conditions.push((
-                comparison,
-                if form == Form::List {
-                    value.as_array().unwrap_or_default().to_vec()
-                } else {
-                    vec![value]
-                },
-            ));
-        }
-        let candidates = partitions.candidates(&conditions);
-        if let [only] = candidates[..]
-            && let Some(path) = lock(&self.partitions).get(&only)
-        {
-            return Ok(vec![path.clone()]);
-        }
-        leave_io_thread().await;
-        let catalog = context.planning_catalog();
-        let paths = candidates.into_iter().map(|oid| {
-            let rules = catalog.rules(oid)?;
-            let filter = self
-                .filter
-                .clone()
-                .map(|filter| translate(filter, self.table(), &rules.table));
-            let columns: Vec<_> = (0..self.wanted.len())
-                .filter(|position| self.wanted[*position])
-                .map(|position| position_in(&rules.table, self.table(), position))
-                .collect();
-            Ok(Arc::new(Self::new(rules, filter, columns)))
-        });
-        let paths = paths.collect::<Result<Vec<_>>>()?;
-        let mut cached = lock(&self.partitions);
-        if let ([only], ..CACHED_PARTITIONS_MAX) = (&paths[..], cached.len()) {
-            cached.insert(only.table().oid, only.clone());
-        }
-        Ok(paths)
-    }
-
     /// This path, or that through the only partition that it reads, if it is a lookup by primary
     /// key.
     pub(crate) async fn point_lookup(
@@ -358,7 +300,8 @@ impl AccessPath {
     ) -> Result<Option<Arc<Self>>> {
         let mut path = self.clone();
         while path.rules.partitions.is_some() {
-            let Ok([only]) = <[_; 1]>::try_from(Box::pin(path.partitions(context)).await?) else {
+            let chosen = Box::pin(path.partitions(context)).await?;
+            let Ok([only]) = <[_; 1]>::try_from(chosen.paths) else {
                 return Ok(None);
             };
             path = only;
