@@ -165,6 +165,8 @@ impl Replay<'_, '_> {
         let mut has_announced = false;
         loop {
             let data = self.source.replication.buffered_copy_data()?;
+            // Version 18 only warns of a missing publication, and skips its changes.
+            self.is_schema_check_due |= self.source.replication.take_stream_notice();
             if let Some(data) = &data {
                 self.handle(pgoutput::parse(data)?)?;
             }

@@ -31,6 +31,7 @@ pub(crate) struct Connection {
     chunk: Vec<u8>,
     major_version: u32,
     is_in_transaction: bool,
+    has_stream_notice: bool,
 }
 
 impl Connection {
@@ -45,6 +46,7 @@ impl Connection {
             chunk: vec![0; READ_BYTES],
             major_version: 0,
             is_in_transaction: false,
+            has_stream_notice: false,
         }
     }
 
@@ -246,7 +248,8 @@ impl Connection {
             match self.buffered()? {
                 None => return Ok(None),
                 Some(Message::CopyData(body)) => return Ok(Some(body.into_bytes())),
-                Some(Message::NoticeResponse(_) | Message::ParameterStatus(_)) => {}
+                Some(Message::NoticeResponse(_)) => self.has_stream_notice = true,
+                Some(Message::ParameterStatus(_)) => {}
                 Some(_) => {
                     return Err(Error::Transient(
                         "PostgreSQL ended the replication stream".into(),
@@ -254,6 +257,11 @@ impl Connection {
                 }
             }
         }
+    }
+
+    /// Whether the replication stream has had a warning or notice since the last call.
+    pub(crate) fn take_stream_notice(&mut self) -> bool {
+        std::mem::take(&mut self.has_stream_notice)
     }
 
     pub(crate) fn send_copy_data(&mut self, data: &[u8]) -> Result<()> {
