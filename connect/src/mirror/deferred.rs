@@ -29,34 +29,45 @@ impl Scan {
     /// The keys of some deferred rows. One that it skips, because earlier ones have been removed,
     /// comes in a later round.
     pub(super) fn next_keys(&mut self, target: &mut Target<'_>) -> Result<BTreeSet<String>> {
-        let mut keys = BTreeSet::new();
-        for _ in 0..=partition::COUNT {
-            if self.offset < target.deferred_rows(self.partition) {
-                let set = aside_set(&target.cluster.partition_keys[self.partition]);
-                let offset = self.offset.to_string();
-                let count = LOOKUP_KEYS_MAX - keys.len();
-                let request = ArgList::of(&[
-                    "ZRANGEBYSCORE",
-                    &set,
-                    "0",
-                    "0",
-                    "LIMIT",
-                    &offset,
-                    &count.to_string(),
-                ]);
-                let page = target
-                    .cluster
-                    .retry(|cluster| cluster.owner(self.partition)?.call(&request))?;
+        let requests = self.next_requests(target);
+        target.cluster.retry(|cluster| {
+            for (partition, request) in &requests {
+                cluster.owner(*partition)?.send(&request.request())?;
+            }
+            let mut keys = BTreeSet::new();
+            for (partition, _) in &requests {
+                let page = cluster.owner(*partition)?.receive()?;
                 keys.extend(page.items().iter().map(|key| key.text().to_owned()));
-                if page.items().len() == count {
-                    self.offset += count as u64;
-                    break;
-                }
+            }
+            Ok(keys)
+        })
+    }
+
+    /// Each with its partition.
+    fn next_requests(&mut self, target: &Target<'_>) -> Vec<(usize, ArgList)> {
+        let mut requests = Vec::new();
+        let mut wanted = LOOKUP_KEYS_MAX as u64;
+        for _ in 0..=partition::COUNT {
+            let left = target
+                .deferred_rows(self.partition)
+                .saturating_sub(self.offset);
+            let count = left.min(wanted);
+            if count > 0 {
+                let set = aside_set(&target.cluster.partition_keys[self.partition]);
+                let mut request = ArgList::of(&["ZRANGEBYSCORE", &set, "0", "0", "LIMIT"]);
+                request.push(self.offset.to_string());
+                request.push(count.to_string());
+                requests.push((self.partition, request));
+            }
+            wanted -= count;
+            if wanted == 0 {
+                self.offset += count;
+                break;
             }
             self.partition = (self.partition + 1) % partition::COUNT;
             self.offset = 0;
         }
-        Ok(keys)
+        requests
     }
 }
 

@@ -184,11 +184,10 @@ impl Replay<'_, '_> {
                 if may_have_new_work || Instant::now() >= next_work {
                     let began = Instant::now();
                     activity = self.work()?;
-                    // While changes keep arriving, they get half of the time.
-                    let pause = if activity == Activity::Busy {
-                        began.elapsed()
-                    } else {
-                        WAIT_INTERVAL
+                    // While changes keep arriving, they get at least half of the time.
+                    let pause = match activity {
+                        Activity::Busy => began.elapsed(),
+                        _ => began.elapsed().max(WAIT_INTERVAL),
                     };
                     next_work = Instant::now() + pause;
                     if !has_announced && self.copying_tables() == 0 {

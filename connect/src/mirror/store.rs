@@ -125,16 +125,23 @@ impl<'a> Store<'a> {
         trackers: &mut [Tracker],
         received: Lsn,
     ) -> Result<Activity> {
+        let mut can_read = Vec::new();
+        for (state, tracker) in self.tables.iter_mut().zip(&*trackers) {
+            let is_visible = state
+                .resumed
+                .poll(&mut source.catalog, &tracker.table, received)?;
+            can_read.push(is_visible && state.is_readable());
+        }
+        // The stream needs the time to reach the barriers.
+        if !can_read.contains(&true) {
+            return Ok(Activity::Waiting);
+        }
         let mut keys = self.deferred.next_keys(&mut self.writer.target)?;
         let mut activity = Activity::Waiting;
         for (index, tracker) in trackers.iter_mut().enumerate() {
             let has_prefix = |key: &String| key.starts_with(&tracker.table.prefix);
             let own: BTreeSet<_> = keys.extract_if(.., has_prefix).collect();
-            let state = &mut self.tables[index];
-            let is_visible = state
-                .resumed
-                .poll(&mut source.catalog, &tracker.table, received)?;
-            if is_visible && state.is_readable() && !own.is_empty() {
+            if can_read[index] && !own.is_empty() {
                 let step = self.read(source, index, tracker, |source, reader, writer, _| {
                     deferred::refresh(source, reader, writer, own)
                 });
