@@ -43,8 +43,8 @@ def jobs() -> list[Job]:
         suites.console(server),
         *manual(server),
         *suites.scripts("sql", suites.sql_needs(server), "--quick"),
-        # The crash tests write faster than unoptimized programs can follow, so only ci/full runs them.
-        *(job for job in suites.connect(server, connectors) if not job.name.endswith("crashes")),
+        # The crash tests write faster than unoptimized programs can follow, so only ci/full runs them and the long ones.
+        *(job for job in suites.connect(server, connectors) if not job.name.endswith("crashes") and "/long_" not in job.name),
     ]
 
 

@@ -30,7 +30,19 @@ def sql_needs(server: Job) -> tuple[Job, ...]:
 
 
 def connect(server: Job, connectors: Job) -> list[Job]:
-    return scripts("connect", (server, connectors, tools.POSTGRES, tools.SQL_PYTHON))
+    return [*scripts("connect", (server, connectors, tools.POSTGRES, tools.SQL_PYTHON)), *long_connect(server, connectors)]
+
+
+def long_connect(server: Job, connectors: Job) -> list[Job]:
+    """The scripts in ci/connect/full, and the mirror's schema changes, on PostgreSQL 15 and 18."""
+    needs = (server, connectors, tools.POSTGRES, tools.PGBOUNCER, tools.SQL_PYTHON)
+    paths = {name: f"ci/connect/full/{name}.py" for name in ("ddl", "invalidation", "monitoring", "production", "selection")}
+    on_18 = 'SOURCE_POSTGRES_BIN="$TOOLS/postgresql/bin" python3'
+    return [
+        *(Job(f"connect/long_{name}", f"python3 {path}", needs) for name, path in paths.items()),
+        *(Job(f"connect/long_{name}_18", f"{on_18} {path}", (*needs, tools.POSTGRES_18)) for name, path in paths.items()),
+        Job("connect/long_schema_18", f"{on_18} ci/connect/schema.py", (*needs, tools.POSTGRES_18)),
+    ]
 
 
 def conformance_suite(name: str, server: Job, arguments: str) -> Job:
