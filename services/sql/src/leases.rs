@@ -19,6 +19,9 @@ pub(crate) struct Leases {
     by_client: BTreeMap<u64, Lease>,
     /// The revisions that the store has had, from the newest that is a lease old.
     samples: VecDeque<Sample>,
+    /// By the key of a dropped range's row, a revision from which on no snapshot reads the range. A
+    /// new leader notes later ones.
+    pub(crate) drops: BTreeMap<Vec<u8>, Revision>,
 }
 
 #[derive(Default)]

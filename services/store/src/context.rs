@@ -1,5 +1,6 @@
 //! What a service sees while one of its handlers runs.
 
+mod discard;
 mod load;
 mod renewals;
 

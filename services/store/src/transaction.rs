@@ -23,8 +23,7 @@ pub(crate) enum Op<'a> {
     Delete(&'a [u8]),
     PutRow(&'a [u8], &'a [u8]),
     DeleteRow(&'a [u8]),
-    /// From the first key through the second. Only an [`crate::Editor`] logs it, so it is never
-    /// rolled back.
+    /// From the first key through the second. It is never rolled back.
     DeleteRows(&'a [u8], &'a [u8]),
     SetDeadline(&'a [u8], u64),
     ClearDeadline(&'a [u8]),
@@ -54,6 +53,8 @@ pub(crate) enum Op<'a> {
     /// Notes the revisions that the transaction's base revision skips. Needs
     /// [`crate::FeatureLevel::V6`].
     Gap(Gap),
+    /// See [`crate::Context::discard`]. It is never rolled back.
+    Discard(&'a [u8], &'a [u8]),
     /// A put without a tag, whose value is the last `value_len` bytes of its key. A new key is
     /// stored as a posting. Needs [`crate::FeatureLevel::V6`].
     Post {
@@ -117,6 +118,7 @@ impl<'a> Op<'a> {
                 last,
                 floor,
             }) => put(37, &[], &[complete, last, floor]),
+            Op::Discard(start, end) => put(38, &[start, end], &[]),
             Op::Post { key, value_len } => put(39, &[key], &[value_len as u64]),
         }
     }
@@ -175,6 +177,10 @@ impl<'a> Op<'a> {
                     floor: take_number(input)?,
                 }
                 .validated()?,
+            ),
+            38 => Op::Discard(
+                take_bytes(input, KEY_BYTES_MAX)?,
+                take_bytes(input, KEY_BYTES_MAX)?,
             ),
             39 => {
                 let key = take_bytes(input, POSTING_KEY_BYTES_MAX)?;
@@ -296,6 +302,9 @@ impl<'a> Transaction<'a> {
             Op::DeleteRow(key) => _ = self.set(Table::Rows, key.to_vec(), None),
             Op::DeleteRows(first, last) => {
                 self.store.tables[Table::Rows as usize].remove_range(first, last)
+            }
+            Op::Discard(start, end) => {
+                self.store.tables[Table::Current as usize].remove_between(start, end)
             }
             Op::SetDeadline(id, at) => {
                 self.deadline_min = self.deadline_min.min(at);

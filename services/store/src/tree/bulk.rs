@@ -100,35 +100,6 @@ impl Tree {
             .for_each(|row| self.totals.remove(seahash::hash(row.0), row));
         removed
     }
-
-    /// Removes the rows from `first` through `last`.
-    pub(crate) fn remove_range(&mut self, first: &[u8], last: &[u8]) {
-        while let Some(next) = self
-            .iter_from(first)
-            .next()
-            .filter(|(key, _)| *key <= last)
-            .map(|(key, _)| key.to_vec())
-        {
-            let mut totals = self.totals;
-            self.edit(&next, |leaf, _| {
-                leaf.cut_at(&next, &mut totals);
-                leaf.cut_at(&[last, &[0]].concat(), &mut totals);
-                let start = leaf.search(&next).expect("it was just found");
-                let end = leaf
-                    .search(last)
-                    .map_or_else(|index| index, |index| index + 1);
-                let removed = leaf.totals_of(start..end);
-                totals.len -= removed.len;
-                totals.row_bytes -= removed.row_bytes;
-                totals.digest ^= removed.digest;
-                leaf.offsets.drain(start + 1..end);
-                leaf.resize_row(start, 0);
-                leaf.offsets.remove(start);
-                ((), Vec::new())
-            });
-            self.totals = totals;
-        }
-    }
 }
 
 impl Leaf {

@@ -167,6 +167,14 @@ impl ColdLeaf {
         }
     }
 
+    pub(super) fn totals(&self) -> Totals {
+        Totals {
+            len: self.len as usize,
+            row_bytes: self.entry.bytes(),
+            digest: self.digest,
+        }
+    }
+
     pub(super) fn linked_location(&self) -> Option<Location> {
         self.entry.log.linked_location(self.entry.id)
     }

@@ -40,6 +40,27 @@ fn rows_of(tree: Tree) -> BTreeMap<Vec<u8>, Vec<u8>> {
 }
 
 #[test]
+fn removing_a_range_reads_only_the_leaves_at_its_ends() {
+    for (start, end) in [(0_u16, 500_u16), (3, 4), (17, 333), (250, 600), (90, 90)] {
+        let log = Arc::new(MemorySpill::default());
+        let mut tree = cold_tree(&log);
+        let snapshot = tree.clone();
+        tree.remove_between(&start.to_be_bytes(), &end.to_be_bytes());
+        assert!(log.reads() <= 2);
+
+        let mut expected = Tree::default();
+        for key in (0..500).filter(|key| !(start..end).contains(key)) {
+            expected.set(&key.to_be_bytes(), Some(b"value"));
+        }
+        let totals = |tree: &Tree| (tree.len(), tree.bytes(), tree.digest());
+        assert_eq!(totals(&tree), totals(&expected));
+        assert!(expected.iter().all(|row| tree.get(row.0) == Some(row)));
+        assert_eq!(rows_of(tree), rows_of(expected));
+        assert_eq!(rows_of(snapshot).len(), 500);
+    }
+}
+
+#[test]
 fn cold_leaves_match_a_model_and_keep_snapshots_intact() {
     let log = Arc::new(MemorySpill::default());
     let mut state = 1_u64;
