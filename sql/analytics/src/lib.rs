@@ -22,7 +22,7 @@ mod tuning;
 mod vector;
 mod window;
 
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 use async_trait::async_trait;
@@ -33,7 +33,7 @@ use sql_executor::internal::{
 pub use sql_planner::STACK_SIZE;
 use sql_planner::internal::{OutputColumn, Query};
 use sql_planner::metadata::{Oid, Table, TableKind};
-use sql_types::internal::{Datum, MemoryPool, Result};
+use sql_types::internal::{Datum, Result};
 use tokio::sync::Semaphore;
 
 use crate::cache::ColumnCache;
@@ -52,8 +52,6 @@ struct Resources {
     /// The threads that queries may use in addition to their own, and those of them that are free.
     worker_count: usize,
     workers: Arc<Semaphore>,
-    /// Counts the bytes of temporary files.
-    disk: OnceLock<Arc<MemoryPool>>,
     network: distributed::Network,
 }
 
@@ -82,7 +80,6 @@ impl Analytics {
             feedback: Feedback::default(),
             worker_count,
             workers: Arc::new(Semaphore::new(worker_count)),
-            disk: OnceLock::new(),
             network: distributed::Network::default(),
         }))
     }

@@ -42,6 +42,8 @@ mod partition_hash;
 mod quote;
 mod range;
 mod search;
+#[doc(hidden)]
+pub mod spill_file;
 pub mod sqlstate;
 mod tally;
 mod template;

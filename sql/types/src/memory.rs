@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 
 use crate::error::{ensure, error};
 use crate::internal::{Datum, Error, Result};
@@ -14,6 +14,8 @@ use crate::internal::{Datum, Error, Result};
 const GUARANTEED_BYTES: usize = 256 << 10;
 /// A user may hold this many bytes for each that stays free.
 const HELD_PER_FREE: usize = 15;
+/// The temporary files of a process may be this many times the memory limit of a statement.
+const DISK_PER_STATEMENT_MEMORY: usize = 64;
 
 /// The limit of a process.
 #[derive(Debug)]
@@ -21,11 +23,14 @@ pub struct MemoryPool {
     used: AtomicUsize,
     limit: usize,
     users: Mutex<HashMap<String, Weak<Account>>>,
+    /// Counts the bytes of the process's temporary files in the same way.
+    disk: OnceLock<Arc<MemoryPool>>,
 }
 
 /// One user's part of a pool.
 #[derive(Debug)]
 struct Account {
+    user: String,
     used: AtomicUsize,
     pool: Arc<MemoryPool>,
 }
@@ -37,6 +42,7 @@ impl MemoryPool {
             used: AtomicUsize::new(0),
             limit,
             users: Mutex::default(),
+            disk: OnceLock::new(),
         })
     }
 
@@ -55,6 +61,7 @@ impl MemoryPool {
         let mut users = self.users.lock().unwrap_or_else(PoisonError::into_inner);
         let account = users.get(user).and_then(Weak::upgrade).unwrap_or_else(|| {
             let account = Arc::new(Account {
+                user: user.to_owned(),
                 used: AtomicUsize::new(0),
                 pool: self.clone(),
             });
@@ -98,6 +105,18 @@ impl Memory {
         }
     }
 
+    /// A counter for a temporary file of this statement. Its bytes also count toward the user's
+    /// share of the process's temporary files.
+    #[doc(hidden)]
+    pub fn disk(&self, limit: usize) -> Self {
+        let Some(account) = &self.account else {
+            return Self::new(limit);
+        };
+        let new_pool = || MemoryPool::new(self.limit.saturating_mul(DISK_PER_STATEMENT_MEMORY));
+        let pool = account.pool.disk.get_or_init(new_pool);
+        pool.memory(&account.user, limit)
+    }
+
     /// The limit in bytes.
     pub fn limit(&self) -> usize {
         self.limit
@@ -114,7 +133,7 @@ impl Memory {
         if total > self.limit {
             return Err(self.exhausted());
         }
-        if let Some(Account { used, pool }) =
+        if let Some(Account { used, pool, .. }) =
             self.account.as_deref().filter(|_| total > GUARANTEED_BYTES)
         {
             let free = pool.limit.saturating_sub(pool.used() + bytes);

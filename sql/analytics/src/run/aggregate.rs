@@ -8,6 +8,7 @@ use sql_types::Type;
 
 use super::accumulators::{Accumulators, accumulators};
 use super::groups::{Groups, Runs};
+use super::overflow::{Overflow, comparable};
 use super::{Execution, Frame, positions, project};
 use crate::batch::{self, Batch, Batches, Column, Sink, produce};
 use crate::error::Result;
@@ -33,6 +34,8 @@ struct State {
     key_bytes: usize,
     accumulators: Vec<Box<dyn Accumulators>>,
     budget: Budget,
+    /// Set once it takes no new groups.
+    overflow: Option<Overflow>,
 }
 
 impl Spec {
@@ -50,6 +53,7 @@ impl Spec {
                 .map(|call| accumulators(call, context, tuning.vectorization))
                 .collect(),
             budget: context.memory().budget(),
+            overflow: None,
         })
     }
 
@@ -80,7 +84,17 @@ impl Spec {
             .charge_bytes(bytes.saturating_sub(state.budget.bytes()))?)
     }
 
-    async fn finish(&self, state: State, sink: &Sink) -> Result<()> {
+    /// Ends the groups in memory, and then those that have overflowed.
+    async fn finish(self: &Arc<Self>, mut state: State, sink: &Sink) -> Result<()> {
+        let parts = state.overflow.take().map(Overflow::into_parts);
+        self.send_groups(state, sink).await?;
+        for part in parts.into_iter().flatten() {
+            sink.send_all(self.clone().groups(part.read())).await?;
+        }
+        Ok(())
+    }
+
+    async fn send_groups(&self, state: State, sink: &Sink) -> Result<()> {
         let State {
             groups,
             keys,
@@ -113,10 +127,28 @@ impl Spec {
         Ok(())
     }
 
+    fn groups(self: Arc<Self>, input: Batches) -> Batches {
+        let input = self.execution.in_small_batches(input);
+        produce(|sink| self.run(input, sink))
+    }
+
     async fn run(self: Arc<Self>, mut input: Batches, sink: Sink) -> Result<()> {
         let mut state = self.state()?;
         let mut runs = Runs::new(self.keys[..self.presorted].iter().copied().enumerate());
-        while let Some(batch) = input.try_next().await? {
+        while let Some(mut batch) = input.try_next().await? {
+            // Groups that overflow lose their order, so they must all be of one run.
+            if let Some(overflow) = &mut state.overflow {
+                self.execution.pause().await?;
+                let rows = runs.continuing_rows(&batch)?;
+                let resident = overflow.divert(&batch.slice(0, rows), 0..self.keys.len())?;
+                self.add(&mut state, &resident)?;
+                if rows == batch.rows {
+                    continue;
+                }
+                batch = batch.slice(rows, batch.rows - rows);
+                self.finish(std::mem::replace(&mut state, self.state()?), &sink)
+                    .await?;
+            }
             let (complete, rest) = runs.split(batch)?;
             if let Some(complete) = complete {
                 self.add(&mut state, &complete)?;
@@ -124,8 +156,20 @@ impl Spec {
                     .await?;
             }
             self.add(&mut state, &rest)?;
+            self.start_overflow_if_full(&mut state)?;
         }
         self.finish(state, &sink).await
+    }
+
+    fn start_overflow_if_full(&self, state: &mut State) -> Result<()> {
+        let bytes = state.groups.bytes() + state.budget.bytes();
+        let has_groups = !self.keys.is_empty() && state.groups.count > 0;
+        if has_groups && self.execution.is_table_full(bytes) {
+            let keys = state.keys.iter();
+            let keys = keys.map(|batch| comparable(&batch.arrays, &self.keys));
+            state.overflow = Some(Overflow::new(&self.execution, &self.keys, keys)?);
+        }
+        Ok(())
     }
 }
 
@@ -176,12 +220,7 @@ impl Frame {
         };
         let mut streams: Vec<_> = inputs
             .into_iter()
-            .map(|input| {
-                project(
-                    produce(|sink| spec.clone().run(input, sink)),
-                    places.clone(),
-                )
-            })
+            .map(|input| project(spec.clone().groups(input), places.clone()))
             .collect();
         Ok(if streams.len() == self.streams {
             streams

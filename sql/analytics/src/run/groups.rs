@@ -4,13 +4,15 @@ use std::sync::Arc;
 
 use arrow::array::{ArrayRef, UInt32Array};
 use arrow::datatypes::{Field, Schema};
+use datafusion_expr_common::groups_accumulator::EmitTo;
 use datafusion_physical_plan::aggregates::group_values::{GroupValues, new_group_values};
 use datafusion_physical_plan::aggregates::order::{GroupOrdering, GroupOrderingFull};
 use sql_executor::internal::Row;
 use sql_planner::{Budget, Memory};
 use sql_types::Type;
 
-use crate::batch::{self, Batch, key_array, key_type};
+use super::overflow::comparable;
+use crate::batch::{self, Batch, key_type};
 use crate::error::Result;
 
 /// Numbers groups from zero. Without keys, all rows are in one.
@@ -23,19 +25,22 @@ pub(super) struct Groups {
     budget: Budget,
 }
 
+fn new_table(types: &[Type], in_order: bool) -> Result<Box<dyn GroupValues>> {
+    let fields = types.iter().map(|ty| Field::new("", key_type(*ty), true));
+    let schema = Arc::new(Schema::new(Vec::from_iter(fields)));
+    let ordering = if in_order {
+        GroupOrdering::Full(GroupOrderingFull::new())
+    } else {
+        GroupOrdering::None
+    };
+    Ok(new_group_values(schema, &ordering)?)
+}
+
 impl Groups {
     /// With `in_order`, groups are numbered in the order of their first rows, which is slower.
     pub(super) fn new(types: Vec<Type>, in_order: bool, memory: &Memory) -> Result<Self> {
-        let schema = Arc::new(Schema::new(Vec::from_iter(
-            types.iter().map(|ty| Field::new("", key_type(*ty), true)),
-        )));
-        let ordering = if in_order {
-            GroupOrdering::Full(GroupOrderingFull::new())
-        } else {
-            GroupOrdering::None
-        };
         let table = (!types.is_empty())
-            .then(|| new_group_values(schema, &ordering))
+            .then(|| new_table(&types, in_order))
             .transpose()?;
         Ok(Self {
             table,
@@ -46,16 +51,28 @@ impl Groups {
         })
     }
 
+    /// The memory of the table.
+    pub(super) fn bytes(&self) -> usize {
+        self.budget.bytes()
+    }
+
+    /// The comparable keys of all groups, which are numbered in order from then on.
+    pub(super) fn copy_keys(&mut self) -> Result<Vec<ArrayRef>> {
+        let Some(table) = &mut self.table else {
+            return Ok(Vec::new());
+        };
+        // A table only gives up its keys.
+        let keys = table.emit(EmitTo::All)?;
+        *table = new_table(&self.types, true)?;
+        table.intern(&keys, &mut Vec::new())?;
+        Ok(keys)
+    }
+
     /// Sets the group of each row, and returns the first row of each new group.
     pub(super) fn assign(&mut self, values: &[ArrayRef], rows: usize) -> Result<UInt32Array> {
         let known = self.count;
         if let Some(table) = &mut self.table {
-            let keys = values
-                .iter()
-                .zip(&self.types)
-                .map(|(array, ty)| key_array(array, *ty))
-                .collect::<Result<Vec<_>>>()?;
-            table.intern(&keys, &mut self.ids)?;
+            table.intern(&comparable(values, &self.types)?, &mut self.ids)?;
             self.count = table.len();
             self.budget
                 .charge_bytes(table.size().saturating_sub(self.budget.bytes()))?;
@@ -90,24 +107,43 @@ impl Runs {
         }
     }
 
+    /// How many leading rows of the next batch continue the last run.
+    pub(super) fn continuing_rows(&self, batch: &Batch) -> Result<usize> {
+        if self.keys.is_empty() {
+            return Ok(batch.rows);
+        }
+        let mut start = 0;
+        let mut end = batch.rows;
+        while start < end {
+            let middle = start.midpoint(end);
+            if Some(self.key(batch, middle)?) == self.last {
+                start = middle + 1
+            } else {
+                end = middle
+            }
+        }
+        Ok(start)
+    }
+
+    fn key(&self, batch: &Batch, row: usize) -> Result<Row> {
+        self.keys
+            .iter()
+            .map(|(position, ty)| batch::value(&batch.arrays[*position], *ty, row))
+            .collect()
+    }
+
     /// Splits the next batch where its last run starts. The first part, if there is one, ends all
     /// the runs so far.
     pub(super) fn split(&mut self, batch: Batch) -> Result<(Option<Batch>, Batch)> {
-        let key = |row| {
-            self.keys
-                .iter()
-                .map(|(position, ty)| batch::value(&batch.arrays[*position], *ty, row))
-                .collect::<Result<Row>>()
-        };
         if self.keys.is_empty() || batch.rows == 0 {
             return Ok((None, batch));
         }
-        let last = key(batch.rows - 1)?;
+        let last = self.key(&batch, batch.rows - 1)?;
         let mut start = 0;
         let mut end = batch.rows - 1;
         while start < end {
             let middle = start.midpoint(end);
-            if key(middle)? == last {
+            if self.key(&batch, middle)? == last {
                 end = middle
             } else {
                 start = middle + 1

@@ -29,26 +29,32 @@ impl Hasher {
 
     /// The high bits are the best. Different values of a single integer key have different hashes.
     pub(super) fn hash(self, keys: &[ArrayRef], rows: usize) -> Result<Vec<u64>> {
-        let mix = |value: u64| {
-            let product = (value ^ self.0).wrapping_mul(ODD_MULTIPLIER);
-            (product ^ product >> 32).wrapping_mul(ODD_MULTIPLIER)
-        };
         if is_integer(keys) {
             return Ok(keys[0]
                 .as_primitive::<Int64Type>()
                 .values()
                 .iter()
-                .map(|value| mix(*value as u64))
+                .map(|value| self.mix(*value as u64))
                 .collect());
         }
+        self.hash_with_nulls(keys, rows)
+    }
+
+    /// Like [`Self::hash`], but NULL equals NULL.
+    pub(super) fn hash_with_nulls(self, keys: &[ArrayRef], rows: usize) -> Result<Vec<u64>> {
         let mut hashes = vec![0; rows];
         hash_utils::create_hashes(
             keys,
             &hash_utils::RandomState::with_seed(self.0),
             &mut hashes,
         )?;
-        hashes.iter_mut().for_each(|hash| *hash = mix(*hash));
+        hashes.iter_mut().for_each(|hash| *hash = self.mix(*hash));
         Ok(hashes)
+    }
+
+    fn mix(self, value: u64) -> u64 {
+        let product = (value ^ self.0).wrapping_mul(ODD_MULTIPLIER);
+        (product ^ product >> 32).wrapping_mul(ODD_MULTIPLIER)
     }
 }
 

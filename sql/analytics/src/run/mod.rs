@@ -6,11 +6,13 @@
 mod accumulators;
 mod advice;
 mod aggregate;
+mod distinct;
 mod evaluate;
 mod exchange;
 mod groups;
 mod hash_table;
 mod join;
+mod overflow;
 mod parallel;
 mod rows;
 mod scan;
@@ -26,13 +28,13 @@ use std::time::Instant;
 use futures::{StreamExt, TryStreamExt};
 use sql_executor::internal::{Context, Measurement, Row};
 use sql_planner::internal::{ColumnId, Expr, WindowCall, row_count};
+use sql_types::spill_file::SpillFile;
 
 pub(crate) use self::scan::is_listed;
 use crate::batch::{Batch, Batches, Column, produce};
 use crate::error::{Failure, Result};
 use crate::operator::{Kind, Operator, Tree};
 use crate::rewrite::Columns;
-use crate::spill::SpillFile;
 use crate::tuning::Tuning;
 use crate::{Resources, lock};
 
@@ -199,15 +201,9 @@ impl Execution {
         if let Some(file) = &*file {
             return Ok(file.clone());
         }
-        let limit = self.context.memory().limit().saturating_mul(SPILL_FACTOR);
-        let disk = self
-            .resources
-            .disk
-            .get_or_init(|| sql_types::internal::MemoryPool::new(limit.saturating_mul(4)));
-        let space = disk.memory(
-            self.context.login(),
-            self.tuning.spill_bytes.map_or(limit, |own| own.min(limit)),
-        );
+        let memory = self.context.memory();
+        let limit = memory.limit().saturating_mul(SPILL_FACTOR);
+        let space = memory.disk(self.tuning.spill_bytes.map_or(limit, |own| own.min(limit)));
         Ok(file.insert(Arc::new(SpillFile::new(&space)?)).clone())
     }
 

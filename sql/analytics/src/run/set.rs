@@ -1,11 +1,11 @@
-//! `UNION ALL`, `DISTINCT` and recursive queries.
+//! `UNION ALL` and recursive queries.
 
 use futures::{StreamExt, TryStreamExt, stream};
 use sql_planner::internal::Expr;
 
 use super::groups::Groups;
-use super::{Frame, project, references};
-use crate::batch::{self, Batches, Column, produce};
+use super::{Frame, project};
+use crate::batch::{self, Batches, produce};
 use crate::error::{Failure, Result};
 use crate::operator::{Kind, Tree};
 
@@ -39,28 +39,6 @@ impl Frame {
             .into_iter()
             .map(|parts| stream::iter(parts).flatten().boxed())
             .collect())
-    }
-
-    pub(super) fn distinct(
-        &self,
-        input: &Tree,
-        keys: &[Expr],
-        outputs: &[Column],
-    ) -> Result<Batches> {
-        let mut input = self.stream(input, &[&references(outputs)[..], keys].concat())?;
-        let width = outputs.len();
-        let mut seen = Groups::new(
-            keys.iter().map(|key| key.ty).collect(),
-            true,
-            self.execution.context.memory(),
-        )?;
-        Ok(produce(move |sink| async move {
-            while let Some(batch) = input.try_next().await? {
-                let new_rows = seen.assign(&batch.arrays[width..], batch.rows)?;
-                sink.send(batch.project(0..width).take(&new_rows)?).await;
-            }
-            Ok(())
-        }))
     }
 
     pub(super) fn recursion(&self, operator: &Tree) -> Batches {

@@ -46,7 +46,7 @@ fn keyed(mut batch: Batch, keys: &[(usize, Type)]) -> Result<Batch> {
 
 /// Merges sorted streams whose batches end with the keys. Of equal rows, that of the earlier stream
 /// comes first.
-fn merge(
+pub(super) fn merge(
     mut runs: Vec<Batches>,
     schema: SchemaRef,
     options: &[SortOptions],
