@@ -4,6 +4,7 @@
 //! | Topic | Start at |
 //! | --- | --- |
 //! | Snapshots, statements and buffered writes | `transaction.rs` |
+//! | Writes that exceed their memory | `write_buffer/spill.rs` |
 //! | Locks | `transaction/locks.rs` |
 //! | A statement in one request | `transaction/program.rs` |
 //! | Commits in one store or several | `transaction/commit.rs` |
@@ -50,6 +51,8 @@ pub use transaction::{
 pub use transaction::{LockedRow, Nested};
 #[doc(hidden)]
 pub use workers::Worker;
+#[doc(hidden)]
+pub use write_buffer::spill::KeySet;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

@@ -1,7 +1,10 @@
 //! Encodes a transaction's writes in parts that each fit one store transaction.
 
+use crate::KeyRange;
 use crate::resp::{Args, pack};
 use crate::write_buffer::Operation;
+use crate::write_buffer::spill::Merge;
+use sql_types::Result;
 
 /// A transaction with this many writes still commits in one step.
 pub(crate) const OPERATIONS_MAX: usize = 512;
@@ -10,9 +13,6 @@ const STAGED_OPERATIONS_MAX: usize = 128;
 /// The engine inserts this many adjacent new rows in the time of one other write.
 const LOADED_PER_OPERATION: usize = 4;
 pub(crate) const PART_BYTES: usize = 64 * 1024;
-
-/// A key with its value, or `None` to delete it.
-pub(crate) type Write<'a> = (&'a [u8], Option<&'a [u8]>);
 
 /// The most writes in each part of a transaction with at most these numbers of them.
 pub(crate) fn operations_per_part(loaded: usize, writes: usize) -> usize {
@@ -23,46 +23,57 @@ pub(crate) fn operations_per_part(loaded: usize, writes: usize) -> usize {
     }
 }
 
-/// `packs` sends adjacent puts as one argument, which needs feature level 4.
-pub(crate) fn encode<'a>(
-    mut loaded: impl Iterator<Item = Write<'a>> + Send + 'a,
-    mut writes: impl Iterator<Item = Write<'a>> + Send + 'a,
-    operations: &'a [Operation],
-    operations_max: usize,
-    packs: bool,
-) -> Box<dyn Iterator<Item = Args> + Send + 'a> {
-    let mut operations = operations.iter();
-    let mut puts = Vec::new();
-    Box::new(std::iter::from_fn(move || {
+/// What is left to encode.
+pub(crate) struct Parts<'a> {
+    pub(crate) writes: Merge<'a>,
+    /// How many of the oldest sources of `writes` are the first contents of a range.
+    pub(crate) loaded_sources: usize,
+    /// Writes to these are left out.
+    pub(crate) dropped: Vec<&'a KeyRange>,
+    pub(crate) operations: &'a [Operation],
+    pub(crate) operations_max: usize,
+    /// Sends adjacent puts as one argument, which needs feature level 4.
+    pub(crate) packs: bool,
+}
+
+impl Parts<'_> {
+    /// `None` after the last part.
+    pub(crate) fn encode_next(&mut self) -> Result<Option<Args>> {
         let mut part = Args::default();
-        let mut count = 0;
-        while count < operations_max * LOADED_PER_OPERATION
+        let mut puts = Vec::new();
+        let mut cost = 0;
+        while cost < self.operations_max * LOADED_PER_OPERATION
             && part.bytes() + puts.len() < PART_BYTES
         {
-            let (write, cost) = loaded.next().map_or_else(
-                || (writes.next(), LOADED_PER_OPERATION),
-                |row| (Some(row), 1),
-            );
-            match write {
-                Some((key, Some(value))) if packs => {
-                    [key, value].iter().for_each(|bytes| pack(&mut puts, bytes))
-                }
-                Some((key, Some(value))) => part = part.arg("PUT").arg(key).arg(value),
-                Some((key, None)) => part = end_puts(part, &mut puts).arg("DEL").arg(key),
-                None => match operations.next() {
-                    Some(Operation::DropRange(range)) => {
-                        part = part.arg("DROP").arg(&range.start).arg(&range.end)
+            if let Some((key, value)) = self.writes.current() {
+                if !self.dropped.iter().any(|range| range.contains(key)) {
+                    match value {
+                        Some(value) if self.packs => {
+                            pack(&mut puts, key);
+                            pack(&mut puts, value);
+                        }
+                        Some(value) => part = part.arg("PUT").arg(key).arg(value),
+                        None => part = end_puts(part, &mut puts).arg("DEL").arg(key),
                     }
-                    Some(Operation::DropSequence(id)) => part = part.arg("DROPSEQUENCE").arg(id),
-                    Some(Operation::ChangeCatalog) => part = part.arg("CATALOG"),
-                    Some(Operation::BeforeCommit(_)) => continue,
-                    None => break,
-                },
+                    let is_loaded = self.writes.is_from_oldest(self.loaded_sources);
+                    cost += if is_loaded { 1 } else { LOADED_PER_OPERATION };
+                }
+                self.writes.advance()?;
+                continue;
             }
-            count += cost;
+            match self.operations.split_off_first() {
+                Some(Operation::DropRange(range)) => {
+                    part = part.arg("DROP").arg(&range.start).arg(&range.end)
+                }
+                Some(Operation::DropSequence(id)) => part = part.arg("DROPSEQUENCE").arg(id),
+                Some(Operation::ChangeCatalog) => part = part.arg("CATALOG"),
+                Some(Operation::BeforeCommit(_)) => continue,
+                None => break,
+            }
+            cost += LOADED_PER_OPERATION;
         }
-        (count > 0).then(|| end_puts(part, &mut puts))
-    }))
+        Ok((cost > 0).then(|| end_puts(part, &mut puts)))
+    }
 }
 
 fn end_puts(part: Args, puts: &mut Vec<u8>) -> Args {

@@ -1,7 +1,14 @@
 //! A transaction's uncommitted writes. The current statement's are kept apart, because its own
 //! scans must not see them.
+//!
+//! When the writes in memory reach their limit, all of them [spill] at once. So if a
+//! layer has runs, no older layer has writes in memory, and layers are combined without I/O.
 
 mod commit;
+pub(crate) mod spill;
+#[cfg(test)]
+mod tests;
+mod undo;
 
 use crate::Transaction;
 use crate::moves::Move;
@@ -9,19 +16,18 @@ use crate::parts::PART_BYTES;
 use crate::range::KEY_BYTES_MAX;
 use crate::{KeyRange, SortedRows, View};
 use bytes::Bytes;
+use spill::{Layer, Merge, SegmentFile, Span, WRITE_BYTES, resident_bytes_max};
 use sql_types::{Budget, Error, Memory, Result, sqlstate};
-use std::collections::BTreeMap;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
+use undo::{UndoLog, UndoPosition};
 
 /// Leaves space for the rest of a staged part within the store's 2 MiB.
 const VALUE_BYTES_MAX: usize = 2_000_000;
+/// For a transaction without a statement's limits, which never spills.
 const BUFFER_BYTES_MAX: usize = 8 << 30;
-/// Estimated memory of a write beside its key and value.
-const WRITE_BYTES: usize = 128;
-
-/// `None` deletes the key.
-type Writes = BTreeMap<Bytes, Option<Bytes>>;
+/// The engine follows only the rows of small commits, so a longer list would be of no use.
+const MOVES_MAX: usize = 4096;
 
 /// Adds a transaction's last writes.
 pub(crate) type CommitHook =
@@ -38,33 +44,42 @@ pub(crate) enum Operation {
 /// A state to which the buffer can return.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Mark {
-    undo: usize,
+    undo: UndoPosition,
     schema_changes: usize,
     moves: usize,
     loads: usize,
     bytes: usize,
+    spilled_bytes: usize,
 }
 
 #[derive(Default)]
 pub(crate) struct WriteBuffer {
-    published: Writes,
-    pending: Writes,
+    published: Layer,
+    pending: Layer,
     /// The pending writes of the statements that enclose the current one, outermost first.
-    enclosing: Vec<Writes>,
+    enclosing: Vec<Layer>,
     schema_changes: Vec<Operation>,
+    /// With [`MOVES_MAX`] of them, later ones may be missing.
     moves: Vec<Move>,
+    /// Set from that when the transaction commits.
+    has_unlisted_moves: bool,
     /// The first contents of new ranges. Every view sees them, below the other writes.
     loads: Vec<(KeyRange, Arc<SortedRows>)>,
     /// Stays set after a rollback.
     has_deleted: bool,
-    /// The replaced entries of `published`, from the first savepoint on.
-    undo: Option<Vec<(Bytes, Option<Option<Bytes>>)>>,
+    undo: UndoLog,
     statement_start: Mark,
+    /// The estimated memory of all writes so far, and its value at the last spill.
     bytes: usize,
-    /// The reservation for `bytes` in the limit of the process.
+    spilled_bytes: usize,
+    /// The reservation for the difference in the limit of the process.
     budget: Option<Budget>,
-    /// The limit of the running statement, and `bytes` when it began.
-    statement: Option<(Memory, usize)>,
+    /// The limits of the running statement.
+    statement: Option<Memory>,
+    /// From the first spill on.
+    file: Option<Arc<SegmentFile>>,
+    /// See [`WriteBuffer::peek`]. It stays set after a rollback.
+    read_error: OnceLock<Error>,
 }
 
 pub(crate) fn check_key(key: &[u8]) -> Result<()> {
@@ -87,13 +102,6 @@ fn check_size(what: &str, size: usize, max: usize) -> Result<()> {
     }
 }
 
-/// Merging two maps takes time for all entries of both, and inserting only for the new ones.
-fn is_worth_merging(published: &Writes, pending: &Writes) -> bool {
-    const MERGED_WRITES_MIN: usize = 16;
-    const INSERT_COST_RATIO: usize = 8;
-    published.is_empty() || pending.len() > MERGED_WRITES_MIN + published.len() / INSERT_COST_RATIO
-}
-
 impl WriteBuffer {
     pub(crate) fn is_empty(&self) -> bool {
         self.published.is_empty()
@@ -104,22 +112,23 @@ impl WriteBuffer {
 
     pub(crate) fn write(&mut self, key: Bytes, value: Option<Bytes>) -> Result<()> {
         check_sizes(&key, value.as_deref().unwrap_or_default())?;
-        self.charge(WRITE_BYTES + key.len() + value.as_ref().map_or(0, Bytes::len))?;
+        self.reserve(WRITE_BYTES + key.len() + value.as_ref().map_or(0, Bytes::len))?;
         self.has_deleted |= value.is_none();
-        self.pending.insert(key, value);
+        self.pending.resident.insert(key, value);
         Ok(())
     }
 
     pub(crate) fn load(&mut self, range: KeyRange, rows: SortedRows) -> Result<()> {
         // The floor keeps `is_large` true for rows that need several parts.
-        self.charge(rows.bytes().max(PART_BYTES.min(WRITE_BYTES * rows.len())))?;
-        self.loads
-            .extend((rows.len() > 0).then(|| (range, Arc::new(rows))));
+        self.reserve(rows.bytes().max(PART_BYTES.min(WRITE_BYTES * rows.len())))?;
+        if rows.len() > 0 {
+            self.loads.push((range, Arc::new(rows)));
+        }
         Ok(())
     }
 
     /// The first contents of the range that has `key`.
-    pub(crate) fn loaded(&self, key: &[u8]) -> Option<&SortedRows> {
+    fn loaded(&self, key: &[u8]) -> Option<&SortedRows> {
         self.loads
             .iter()
             .find(|(range, _)| range.contains(key))
@@ -129,12 +138,9 @@ impl WriteBuffer {
     pub(crate) fn copy_published(&self) -> WriteBuffer {
         let mut published = self.published.clone();
         // A nested statement also sees what the statements around it have written.
-        published.extend(
-            self.enclosing
-                .iter()
-                .flatten()
-                .map(|(key, value)| (key.clone(), value.clone())),
-        );
+        for layer in &self.enclosing {
+            published.absorb(layer.clone());
+        }
         WriteBuffer {
             published,
             loads: self.loads.clone(),
@@ -142,25 +148,59 @@ impl WriteBuffer {
         }
     }
 
-    fn charge(&mut self, bytes: usize) -> Result<()> {
-        self.bytes += bytes;
-        check_size("transaction", self.bytes, BUFFER_BYTES_MAX)?;
-        if let Some((memory, start)) = &self.statement {
-            if memory.used() + self.bytes.saturating_sub(*start) > memory.limit() {
-                return Err(memory.exhausted().with_detail(
-                    "The rows that a statement writes are held in memory until they are committed.",
-                ));
-            }
+    /// Accounts for a write that is about to be added, and first spills the others if it would not
+    /// fit beside them.
+    fn reserve(&mut self, bytes: usize) -> Result<()> {
+        self.check_readable()?;
+        let resident_bytes = self.resident_bytes() + bytes;
+        if let Some(statement) = &self.statement {
             let budget = self
                 .budget
-                .get_or_insert_with(|| memory.sibling(usize::MAX, 0).budget());
-            budget.charge_bytes(self.bytes - budget.bytes())?;
+                .get_or_insert_with(|| statement.sibling(usize::MAX, 0).budget());
+            let fits = resident_bytes <= resident_bytes_max(statement)
+                && budget.charge_bytes(resident_bytes - budget.bytes()).is_ok();
+            if !fits {
+                self.spill(&statement.clone())?;
+                let budget = self.budget.as_mut().expect("it was just inserted");
+                budget.clear();
+                budget.charge_bytes(bytes)?;
+            }
+        } else {
+            check_size("transaction", resident_bytes, BUFFER_BYTES_MAX)?;
         }
+        self.bytes += bytes;
+        Ok(())
+    }
+
+    fn resident_bytes(&self) -> usize {
+        self.bytes - self.spilled_bytes
+    }
+
+    /// The oldest layer goes first, so that the module's invariant also holds after an error.
+    #[cold]
+    fn spill(&mut self, statement: &Memory) -> Result<()> {
+        if self.resident_bytes() == 0 {
+            return Ok(());
+        }
+        let file = match &self.file {
+            Some(file) => file,
+            None => self.file.insert(SegmentFile::new(statement)?),
+        };
+        for (_, rows) in &mut self.loads {
+            if rows.bytes() > 0 {
+                *rows = Arc::new(rows.spilled(file)?);
+            }
+        }
+        self.undo.spill(&mut self.published, file)?;
+        for layer in self.enclosing.iter_mut().chain([&mut self.pending]) {
+            layer.spill(file)?;
+        }
+        self.spilled_bytes = self.bytes;
         Ok(())
     }
 
     pub(crate) fn limit_statement(&mut self, memory: &Memory) {
-        self.statement = Some((memory.clone(), self.bytes));
+        self.statement = Some(memory.clone());
     }
 
     /// True for every buffer that needs more than one part.
@@ -170,14 +210,16 @@ impl WriteBuffer {
 
     /// Records that a row is about to be written under a new key, from another one or from nowhere.
     pub(crate) fn place_row(&mut self, from: Option<&Bytes>, to: &Bytes) {
-        let replaced = (self.has_deleted && self.get(to, View::Latest) == Some(None))
-            .then(|| (to.clone(), None));
-        for change in replaced
-            .into_iter()
-            .chain(from.map(|from| (from.clone(), Some(to.clone()))))
-        {
+        if self.moves.len() >= MOVES_MAX {
+            return;
+        }
+        if self.has_deleted && self.peek(to) == Some(None) {
             self.bytes += WRITE_BYTES;
-            self.moves.push(change);
+            self.moves.push((to.clone(), None));
+        }
+        if let Some(from) = from {
+            self.bytes += WRITE_BYTES;
+            self.moves.push((from.clone(), Some(to.clone())));
         }
     }
 
@@ -186,32 +228,74 @@ impl WriteBuffer {
     }
 
     /// The writes in a view, oldest first.
-    pub(crate) fn layers(&self, view: View) -> impl DoubleEndedIterator<Item = &Writes> {
+    pub(crate) fn layers(&self, view: View) -> impl DoubleEndedIterator<Item = &Layer> {
         std::iter::once(&self.published)
             .chain(&self.enclosing)
             .chain((view == View::Latest).then_some(&self.pending))
     }
 
-    pub(crate) fn get(&self, key: &[u8], view: View) -> Option<Option<Bytes>> {
-        let written = self
-            .layers(view)
-            .rev()
-            .find_map(|writes| writes.get(key))
-            .cloned();
-        written.or_else(|| Some(Some(Bytes::copy_from_slice(self.loaded(key)?.get(key)?))))
+    /// The last write of a key, for a caller that is about to write. If the temporary file cannot
+    /// be read, this finds none, and every later read, write and commit returns the error.
+    pub(crate) fn peek(&self, key: &[u8]) -> Option<Option<Bytes>> {
+        self.defer_error(self.get(key, View::Latest))
+    }
+
+    /// Like [`WriteBuffer::peek`], among the writes of the current statement.
+    pub(crate) fn is_pending(&self, key: &[u8]) -> bool {
+        self.defer_error(self.pending.get(key)).is_some()
+    }
+
+    fn defer_error<T>(&self, result: Result<Option<T>>) -> Option<T> {
+        result.unwrap_or_else(|error| {
+            _ = self.read_error.set(error);
+            None
+        })
+    }
+
+    pub(crate) fn check_readable(&self) -> Result<()> {
+        self.read_error.get().cloned().map_or(Ok(()), Err)
+    }
+
+    pub(crate) fn get(&self, key: &[u8], view: View) -> Result<Option<Option<Bytes>>> {
+        self.check_readable()?;
+        for layer in self.layers(view).rev() {
+            if let Some(value) = layer.get(key)? {
+                return Ok(Some(value));
+            }
+        }
+        match self.loaded(key) {
+            Some(rows) => Ok(rows.get(key)?.map(Some)),
+            None => Ok(None),
+        }
+    }
+
+    /// See [`Layer::overlaps`].
+    pub(crate) fn overlaps(&self, range: &KeyRange) -> bool {
+        self.loaded(&range.start).is_some()
+            || self.layers(View::Latest).any(|layer| layer.overlaps(range))
+    }
+
+    /// Adds the writes of a view as the newest of a merge. A span with a range must lie within one
+    /// table to include its first contents.
+    pub(crate) fn add_to<'a>(
+        &'a self,
+        merge: &mut Merge<'a>,
+        span: Span<'a>,
+        view: View,
+    ) -> Result<()> {
+        self.check_readable()?;
+        if let Some(rows) = span.range.and_then(|range| self.loaded(&range.start)) {
+            rows.add_to(merge, span)?;
+        }
+        self.layers(view)
+            .try_for_each(|layer| layer.add_to(merge, span))
     }
 
     /// Starts a statement inside the current one, which sees all writes so far.
     pub(crate) fn nest(&mut self) -> Mark {
         self.enclosing
-            .extend([std::mem::take(&mut self.pending), Writes::new()]);
-        Mark {
-            undo: 0,
-            schema_changes: self.schema_changes.len(),
-            moves: self.moves.len(),
-            loads: self.loads.len(),
-            bytes: self.bytes,
-        }
+            .extend([std::mem::take(&mut self.pending), Layer::default()]);
+        self.mark()
     }
 
     /// Ends a nested statement. Its writes become those of the enclosing one, unless they are
@@ -220,112 +304,68 @@ impl WriteBuffer {
         let pending = std::mem::take(&mut self.pending);
         let published = self.enclosing.pop().unwrap_or_default();
         self.pending = self.enclosing.pop().unwrap_or_default();
-        match rollback {
-            Some(mark) => self.forget_since(mark),
-            None => self.pending.extend(published.into_iter().chain(pending)),
+        if let Some(mark) = rollback {
+            self.forget_since(mark);
+        } else {
+            self.pending.absorb(published);
+            self.pending.absorb(pending);
         }
     }
 
     pub(crate) fn publish(&mut self) {
-        let mut pending = std::mem::take(&mut self.pending);
+        let pending = std::mem::take(&mut self.pending);
         if let Some(published) = self.enclosing.last_mut() {
-            return published.extend(pending);
+            return published.absorb(pending);
         }
-        match &mut self.undo {
-            Some(undo) => undo.extend(
-                pending
-                    .into_iter()
-                    .map(|(key, value)| (key.clone(), self.published.insert(key, value))),
-            ),
-            None if is_worth_merging(&self.published, &pending) => {
-                self.published.append(&mut pending)
-            }
-            None => self.published.extend(pending),
-        }
-        self.statement_start = Mark {
-            undo: self.undo.as_ref().map_or(0, Vec::len),
+        self.undo.publish(&mut self.published, pending);
+        self.statement_start = self.mark();
+    }
+
+    /// Only a savepoint sets the position in the undo log.
+    fn mark(&self) -> Mark {
+        Mark {
+            undo: UndoPosition::default(),
             schema_changes: self.schema_changes.len(),
             moves: self.moves.len(),
             loads: self.loads.len(),
             bytes: self.bytes,
-        };
+            spilled_bytes: self.spilled_bytes,
+        }
     }
 
     pub(crate) fn savepoint(&mut self) -> Mark {
         self.publish();
-        self.undo.get_or_insert_default();
-        self.statement_start
+        Mark {
+            undo: self.undo.savepoint(),
+            ..self.statement_start
+        }
     }
 
     pub(crate) fn undo_statement(&mut self) {
-        self.roll_back(self.statement_start);
+        self.pending = Layer::default();
+        self.forget_since(self.statement_start);
     }
 
     fn forget_since(&mut self, mark: Mark) {
         self.schema_changes.truncate(mark.schema_changes);
         self.moves.truncate(mark.moves);
         self.loads.truncate(mark.loads);
-        self.budget
-            .iter_mut()
-            .for_each(|budget| budget.resize(mark.bytes));
         self.bytes = mark.bytes;
-    }
-
-    pub(crate) fn roll_back(&mut self, mark: Mark) {
-        self.pending.clear();
-        self.forget_since(mark);
-        while let Some((key, old)) = self
-            .undo
-            .as_mut()
-            .filter(|undo| undo.len() > mark.undo)
-            .and_then(Vec::pop)
-        {
-            match old {
-                Some(value) => self.published.insert(key, value),
-                None => self.published.remove(&key),
-            };
+        // A spill since the mark has also taken all earlier writes out of memory.
+        self.spilled_bytes = self.spilled_bytes.min(mark.bytes);
+        let resident_bytes = self.resident_bytes();
+        if let Some(budget) = &mut self.budget {
+            budget.resize(resident_bytes);
         }
-        self.statement_start = mark;
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn put(buffer: &mut WriteBuffer, key: &'static str, value: Option<&'static str>) {
-        buffer.write(key.into(), value.map(Bytes::from)).unwrap();
     }
 
-    #[test]
-    fn a_statement_does_not_see_its_own_writes() {
-        let mut buffer = WriteBuffer::default();
-        put(&mut buffer, "a", Some("1"));
-        buffer.publish();
-        put(&mut buffer, "a", None);
-        assert_eq!(
-            [View::Statement, View::Latest].map(|view| buffer.get(b"a", view)),
-            [Some(Some("1".into())), Some(None)]
-        );
-        buffer.undo_statement();
-        assert_eq!(buffer.get(b"a", View::Latest), Some(Some("1".into())));
-    }
-
-    #[test]
-    fn a_savepoint_can_be_restored_repeatedly() {
-        let mut buffer = WriteBuffer::default();
-        put(&mut buffer, "a", Some("1"));
-        let mark = buffer.savepoint();
-        for _ in 0..2 {
-            ["a", "b"]
-                .into_iter()
-                .for_each(|key| put(&mut buffer, key, Some("2")));
-            buffer.publish();
-            buffer.roll_back(mark);
-            assert_eq!(
-                [b"a", b"b"].map(|key| buffer.get(key, View::Latest)),
-                [Some(Some("1".into())), None]
-            );
-        }
+    /// Returns to a savepoint. Changes nothing if it fails.
+    pub(crate) fn roll_back(&mut self, savepoint: Mark) -> Result<()> {
+        self.undo.roll_back(&mut self.published, savepoint.undo)?;
+        // What was in memory then is there again.
+        self.spilled_bytes = savepoint.spilled_bytes;
+        self.statement_start = savepoint;
+        self.undo_statement();
+        Ok(())
     }
 }

@@ -104,7 +104,7 @@ pub(crate) fn announce_change(transaction: &Transaction) {
 
 async fn add_entry(transaction: &Transaction) -> Result<()> {
     let changes: Vec<_> = transaction
-        .written_keys(&layout::range(CATALOG))
+        .written_keys(&layout::range(CATALOG))?
         .iter()
         .filter_map(|key| layout::split_catalog_key(key))
         .collect();

@@ -23,6 +23,7 @@ use crate::catalog::{Catalog, Property};
 use crate::catalog::stored::Relations;
 use crate::foundation::names::{TEMPORARY_SCHEMA, is_system_schema, is_temporary_schema};
 use crate::foundation::settings::Values;
+use crate::foundation::spillable::BatchFile;
 use crate::foundation::{Row, lock};
 use crate::syntax::Name;
 
@@ -35,6 +36,8 @@ pub struct Context {
     pub(crate) compound: OnceLock<Compound>,
     /// The `AFTER` triggers that fire when the statement ends.
     pub(crate) after: Mutex<AfterEvents>,
+    /// For those triggers and for changed keys, if there are many.
+    pub(crate) batch_file: BatchFile,
     /// Whether a routine or trigger that can write has run.
     pub(crate) has_nested: AtomicBool,
     /// Whether a foreign key's action is changing rows.
@@ -71,6 +74,7 @@ impl Context {
             subqueries,
             compound: OnceLock::new(),
             after: Mutex::default(),
+            batch_file: BatchFile::default(),
             has_nested: AtomicBool::new(false),
             is_cascading: AtomicBool::new(false),
             meter: OnceLock::new(),

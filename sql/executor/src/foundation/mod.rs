@@ -8,6 +8,7 @@ pub(crate) mod offload;
 pub(crate) mod parameters;
 pub(crate) mod settings;
 pub(crate) mod short;
+pub(crate) mod spillable;
 
 use futures::stream::BoxStream;
 use sql_types::internal::{Datum, Result};

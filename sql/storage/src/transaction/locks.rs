@@ -20,7 +20,7 @@ mod rows;
 
 pub use rows::LockedRow;
 
-use super::{Transaction, View};
+use super::Transaction;
 use bytes::Bytes;
 use request::{KeyReply, Policy};
 use sql_types::Result;
@@ -54,7 +54,7 @@ pub enum LockWait {
 /// The result for one key.
 #[derive(Clone, Debug, Default)]
 pub struct Locked {
-    /// Its value in [`View::Latest`].
+    /// Its value in [`View::Latest`](super::View::Latest).
     pub value: Option<Bytes>,
     /// Another transaction changed it after the snapshot.
     pub changed: bool,
@@ -91,7 +91,9 @@ impl Transaction {
         let replies = self
             .request_locks(keys, &|_| (mode, Policy::Key(wait)))
             .await?;
-        Ok(self.with_own_writes(keys, replies))
+        let locked = self.with_own_writes(keys, replies);
+        self.state().writes.check_readable()?;
+        Ok(locked)
     }
 
     /// Like [`Transaction::lock_keys`], but a transaction without a snapshot stays without one.
@@ -126,19 +128,14 @@ impl Transaction {
     /// The store does not know the buffered writes, which are newer than anything that it has.
     fn with_own_writes(&self, keys: &[Bytes], replies: Vec<KeyReply>) -> Vec<Locked> {
         let state = self.state();
-        let results = keys
-            .iter()
-            .zip(replies)
-            .map(
-                |(key, KeyReply { locked, .. })| match state.writes.get(key, View::Latest) {
-                    Some(value) => Locked {
-                        value,
-                        changed: false,
-                        ..locked
-                    },
-                    None => locked,
-                },
-            );
-        results.collect()
+        let mut results = Vec::with_capacity(keys.len());
+        for (key, KeyReply { mut locked, .. }) in keys.iter().zip(replies) {
+            if let Some(value) = state.writes.peek(key) {
+                locked.value = value;
+                locked.changed = false;
+            }
+            results.push(locked);
+        }
+        results
     }
 }

@@ -79,7 +79,7 @@ impl Transaction {
             .state()
             .writes
             .layers(View::Statement)
-            .map(|writes| writes.len())
+            .map(|writes| writes.resident.len())
             .sum();
         keys * size_of::<(Bytes, Option<Bytes>)>()
     }

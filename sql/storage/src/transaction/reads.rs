@@ -5,36 +5,20 @@ use crate::KeyRange;
 use crate::link::Delivery;
 use crate::range::successor;
 use crate::resp::{Args, Reply, malformed, pack, take_packed};
+use crate::write_buffer::spill::{Merge, Source, Span};
 use bytes::{Buf, Bytes};
 use sql_types::Result;
-use std::collections::BTreeMap;
 
 type Page = Vec<(Bytes, Bytes)>;
+
+/// A page ends with the own write that reaches this size, as a reply of the engine does.
+const OWN_PAGE_BYTES: usize = 256 << 10;
 
 /// Keys and values in one buffer.
 #[doc(hidden)]
 pub struct PackedPage(Bytes);
 
 impl PackedPage {
-    fn new<'a>(
-        mut rows: impl DoubleEndedIterator<Item = (&'a [u8], &'a [u8])>,
-        reverse: bool,
-        limit: usize,
-    ) -> Self {
-        let rows = std::iter::from_fn(|| {
-            if reverse {
-                rows.next_back()
-            } else {
-                rows.next()
-            }
-        });
-        let mut packed = Vec::new();
-        rows.take(limit)
-            .flat_map(<[_; 2]>::from)
-            .for_each(|bytes| pack(&mut packed, bytes));
-        Self(packed.into())
-    }
-
     /// In the order of the scan.
     pub fn rows(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
         let mut packed = &self.0[..];
@@ -80,7 +64,7 @@ impl Transaction {
         let mut missing = Vec::new();
         for (index, key) in keys.iter().enumerate() {
             let state = self.open_state()?;
-            if let Some(own) = state.writes.get(key, view) {
+            if let Some(own) = state.writes.get(key, view)? {
                 values[index] = own;
             } else if !state.is_known_empty(key) {
                 missing.push(index);
@@ -195,7 +179,7 @@ impl Scan {
             let mut window = self.window()?;
             let stored = self.fetch(&mut window).await?;
             let page = if self.sees_own_writes {
-                self.overlay(stored, &window)
+                self.overlay(stored, &window)?
             } else {
                 stored
             };
@@ -215,20 +199,20 @@ impl Scan {
     /// The next part of the range, with a bounded number of own writes.
     fn window(&self) -> Result<KeyRange> {
         let mut window = self.remaining.clone();
-        for writes in self
-            .transaction
-            .open_state()?
-            .writes
-            .layers(self.options.view)
-        {
-            let mut own = writes.range::<Bytes, _>(&window.start..&window.end);
-            if let Some((last, _)) = if self.options.reverse {
-                own.nth_back(self.page_keys)
-            } else {
-                own.nth(self.page_keys)
-            } {
-                self.end_at(&mut window, last);
+        let state = self.transaction.open_state()?;
+        let span = Span::new(&self.remaining, self.options.reverse);
+        let mut own = Merge::new(span);
+        state.writes.add_to(&mut own, span, self.options.view)?;
+        let mut count = 0;
+        let mut bytes = 0;
+        while let Some((key, value)) = own.current() {
+            count += 1;
+            bytes += key.len() + value.map_or(0, <[u8]>::len);
+            if count > self.page_keys || bytes >= OWN_PAGE_BYTES {
+                self.end_at(&mut window, &Bytes::copy_from_slice(key));
+                break;
             }
+            own.advance()?;
         }
         Ok(window)
     }
@@ -252,7 +236,7 @@ impl Scan {
             .any(|empty| empty.start <= window.start && window.end <= empty.end)
         {
             tokio::task::consume_budget().await;
-            return Ok(self.read_loaded(window));
+            return Ok(PackedPage(Bytes::new()));
         }
         let args = Args::of(&[])
             .flag(view == View::Latest)
@@ -280,42 +264,25 @@ impl Scan {
         Ok(page)
     }
 
-    /// Like [`Scan::fetch`], in a range that only this transaction knows.
-    fn read_loaded(&self, window: &mut KeyRange) -> PackedPage {
+    fn overlay(&self, stored: PackedPage, window: &KeyRange) -> Result<PackedPage> {
         let state = self.transaction.state();
-        let rows = state
-            .writes
-            .loaded(&window.start)
-            .filter(|_| self.sees_own_writes)
-            .map(|rows| rows.range(window));
-        let page = PackedPage::new(
-            rows.into_iter().flatten(),
-            self.options.reverse,
-            self.page_keys,
-        );
-        if let Some((last, _)) = page.rows().nth(self.page_keys - 1) {
-            self.end_at(window, &Bytes::copy_from_slice(last));
+        if !state.writes.overlaps(window) {
+            return Ok(stored);
         }
-        page
-    }
-
-    fn overlay(&self, stored: PackedPage, window: &KeyRange) -> PackedPage {
-        let state = self.transaction.state();
-        let layers = state.writes.layers(self.options.view);
-        let mut own = layers
-            .flat_map(|writes| writes.range::<Bytes, _>(&window.start..&window.end))
-            .peekable();
-        if own.peek().is_none() {
-            return stored;
+        let span = Span::new(window, self.options.reverse);
+        let mut merge = Merge::new(span);
+        let stored_rows = stored.rows().map(|(key, value)| (key, Some(value)));
+        merge.add(Source::of(Box::new(stored_rows)));
+        state.writes.add_to(&mut merge, span, self.options.view)?;
+        let mut packed = Vec::new();
+        while let Some((key, value)) = merge.current() {
+            if let Some(value) = value {
+                pack(&mut packed, key);
+                pack(&mut packed, value);
+            }
+            merge.advance()?;
         }
-        let mut merged = BTreeMap::from_iter(stored.rows());
-        for (key, value) in own {
-            match value {
-                Some(value) => merged.insert(key, value),
-                None => merged.remove(&key[..]),
-            };
-        }
-        PackedPage::new(merged.into_iter(), self.options.reverse, usize::MAX)
+        Ok(PackedPage(packed.into()))
     }
 }
 

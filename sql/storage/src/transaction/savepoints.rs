@@ -29,7 +29,7 @@ impl Transaction {
 
     /// Discards the later writes and releases the later locks.
     pub async fn rollback_to(&self, savepoint: &Savepoint) -> Result<()> {
-        self.state().writes.roll_back(savepoint.writes);
+        self.state().writes.roll_back(savepoint.writes)?;
         self.state().forget_checks();
         self.release_locks(savepoint.number).await
     }

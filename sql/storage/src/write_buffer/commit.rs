@@ -1,12 +1,15 @@
 //! Turns a transaction's buffered writes into what its commit sends to each store.
 
-use super::{CommitHook, Operation, WriteBuffer, Writes};
+use super::undo::UndoLog;
+use super::{CommitHook, MOVES_MAX, Operation, WriteBuffer};
 use crate::moves::{Move, compose};
-use crate::place::STORAGE_ID_BYTES;
+use crate::parts::{self, Parts};
 use crate::range::whole_tables;
 use crate::resp::Args;
-use crate::{KeyRange, Place, View, parts};
+use crate::write_buffer::spill::{Layer, Merge, Span};
+use crate::{KeyRange, Place, View};
 use bytes::Bytes;
+use sql_types::Result;
 use std::collections::BTreeMap;
 
 /// The catalog changes that may accompany a drop when the server is out of memory.
@@ -28,11 +31,13 @@ impl WriteBuffer {
 
     /// Call once, when the transaction commits.
     pub(crate) fn compose_moves(&mut self) {
-        self.moves = compose(self.take_moves()).collect();
+        self.has_unlisted_moves = self.moves.len() >= MOVES_MAX;
+        self.moves = compose(std::mem::take(&mut self.moves)).collect();
     }
 
-    pub(crate) fn take_moves(&mut self) -> Vec<Move> {
-        std::mem::take(&mut self.moves)
+    /// `None` if there were too many to list.
+    pub(crate) fn take_moves(&mut self) -> Option<Vec<Move>> {
+        (!self.has_unlisted_moves).then(|| std::mem::take(&mut self.moves))
     }
 
     pub(crate) fn changes_catalog(&self) -> bool {
@@ -59,8 +64,7 @@ impl WriteBuffer {
         if drops_table && self.bytes <= DROP_BYTES_MAX {
             return true;
         }
-        let mut values = self.layers(View::Latest).flat_map(Writes::values);
-        self.loads.is_empty() && values.all(Option::is_none)
+        self.loads.is_empty() && !self.layers(View::Latest).any(Layer::may_have_puts)
     }
 
     /// Divides the writes among their stores. The catalog version also changes in `catalog_places`.
@@ -69,8 +73,8 @@ impl WriteBuffer {
         let mut by_store = BTreeMap::<Place, WriteBuffer>::new();
 
         // The keys of a store are adjacent, so each step cuts those of the last one off the end.
-        while let Some((last_key, _)) = self.published.last_key_value() {
-            let place = Place::of(last_key);
+        while let Some(last_table) = self.published.last_table() {
+            let place = Place::of(last_table);
             let writes = if place == Place::HOME {
                 std::mem::take(&mut self.published)
             } else {
@@ -109,6 +113,8 @@ impl WriteBuffer {
         // first buffer takes over the whole reservation.
         for buffer in by_store.values_mut() {
             buffer.bytes = self.bytes;
+            buffer.has_unlisted_moves = self.has_unlisted_moves;
+            buffer.read_error = self.read_error.clone();
             buffer.budget = self.budget.take();
         }
         by_store
@@ -116,7 +122,7 @@ impl WriteBuffer {
 
     /// The tables that the commit changes, and those of `reads` other than the catalog.
     pub(crate) fn tables(&self, reads: &[KeyRange]) -> Vec<KeyRange> {
-        let written = self.layers(View::Latest).flat_map(first_key_of_each_table);
+        let written = self.layers(View::Latest).flat_map(Layer::tables);
         let loaded = self.loads.iter().map(|(range, _)| &range.start);
         // Each item has a key of the first and of the last table that it covers.
         let of_keys = written.chain(loaded).map(|key| (&key[..], &key[..]));
@@ -130,76 +136,72 @@ impl WriteBuffer {
 
     /// Removes the published changes to the catalog, if they fit in one part and other writes are
     /// left.
-    pub(crate) fn take_catalog_part(&mut self) -> Option<Args> {
-        let last_key = self.published.last_key_value().map(|(key, _)| key);
-        let has_others = !self.loads.is_empty() || last_key.is_some_and(|key| *key >= CATALOG_END);
+    pub(crate) fn take_catalog_part(&mut self) -> Result<Option<Args>> {
+        let last_table = self.published.last_table();
+        let has_others =
+            !self.loads.is_empty() || last_table.is_some_and(|key| *key >= CATALOG_END);
         if !has_others || !self.changes_catalog() {
-            return None;
+            return Ok(None);
         }
         let part = {
-            let records = self
-                .published
-                .iter()
-                .take_while(|(key, _)| **key < CATALOG_END);
-            let records = records.map(|(key, value)| (&key[..], value.as_deref()));
-            let new_version = &[Operation::ChangeCatalog];
-            let mut parts = parts::encode(
-                std::iter::empty(),
-                records,
-                new_version,
-                parts::OPERATIONS_MAX,
-                true,
-            );
-            let first = parts.next()?;
-            if parts.next().is_some() {
-                return None;
+            let catalog = KeyRange {
+                start: Bytes::new(),
+                end: Bytes::from_static(CATALOG_END),
+            };
+            let span = Span::new(&catalog, false);
+            let mut records = Merge::new(span);
+            self.published.add_to(&mut records, span)?;
+            let mut parts = Parts {
+                writes: records,
+                loaded_sources: 0,
+                dropped: Vec::new(),
+                operations: &[Operation::ChangeCatalog],
+                operations_max: parts::OPERATIONS_MAX,
+                packs: true,
+            };
+            let first = parts.encode_next()?;
+            if parts.encode_next()?.is_some() {
+                return Ok(None);
             }
             first
         };
         self.published = self.published.split_off(CATALOG_END);
         self.schema_changes
             .retain(|change| !matches!(change, Operation::ChangeCatalog));
-        Some(part)
+        Ok(part)
     }
 
-    /// See [`parts::encode`]. No key is written twice, because the engine applies the last part
-    /// first.
-    pub(crate) fn parts(&mut self, packs: bool) -> Box<dyn Iterator<Item = Args> + Send + '_> {
+    /// No key is written twice, because the engine applies the last part first.
+    pub(crate) fn parts(&mut self, packs: bool) -> Result<Parts<'_>> {
+        self.check_readable()?;
         self.publish_for_commit();
-        let published = &self.published;
-        let dropped = Vec::from_iter(self.dropped());
-        let is_retained = move |key: &[u8]| !dropped.iter().any(|range| range.contains(key));
-        let loads = Vec::from_iter(
-            self.loads
-                .iter()
-                .filter(|(range, _)| is_retained(&range.start)),
-        );
-        let loaded_count = loads.iter().map(|(_, rows)| rows.len()).sum();
-        let operations_max = parts::operations_per_part(loaded_count, published.len());
-        let loaded = loads.into_iter().flat_map(move |(range, rows)| {
-            let is_unchanged = published
-                .range::<Bytes, _>(&range.start..&range.end)
-                .next()
-                .is_none();
-            rows.iter()
-                .filter(move |(key, _)| is_unchanged || !published.contains_key(*key))
-                .map(|(key, value)| (key, Some(value)))
-        });
-        let writes = published
-            .iter()
-            .map(|(key, value)| (&key[..], value.as_deref()));
-        parts::encode(
-            loaded,
-            writes.filter(move |(key, _)| is_retained(key)),
-            &self.schema_changes,
-            operations_max,
+        for change in &self.schema_changes {
+            if let Operation::DropRange(range) = change {
+                self.published.discard_runs(range);
+                self.loads.retain(|(own, _)| !range.contains(&own.start));
+            }
+        }
+        let mut writes = Merge::new(Span::ALL);
+        let mut loaded_count = 0;
+        for (_, rows) in &self.loads {
+            rows.add_to(&mut writes, Span::ALL)?;
+            loaded_count += rows.len();
+        }
+        let loaded_sources = writes.source_count();
+        self.published.add_to(&mut writes, Span::ALL)?;
+        Ok(Parts {
+            writes,
+            loaded_sources,
+            dropped: self.dropped().collect(),
+            operations: &self.schema_changes,
+            operations_max: parts::operations_per_part(loaded_count, self.published.len_max()),
             packs,
-        )
+        })
     }
 
     /// No savepoint is needed any more, so this records nothing to undo.
     fn publish_for_commit(&mut self) {
-        self.undo = None;
+        self.undo = UndoLog::default();
         self.publish();
     }
 
@@ -212,13 +214,4 @@ impl WriteBuffer {
             }
         })
     }
-}
-
-/// Seeks from table to table, so the time does not depend on the number of writes in each.
-fn first_key_of_each_table(writes: &Writes) -> impl Iterator<Item = &Bytes> {
-    std::iter::successors(writes.keys().next(), |key| {
-        let table = KeyRange::prefix(&key[..key.len().min(STORAGE_ID_BYTES)]);
-        let (next_key, _) = writes.range(table.end..).next()?;
-        Some(next_key)
-    })
 }

@@ -208,7 +208,9 @@ impl Context {
             leave_io_thread().await;
         }
         for row in &mut rows {
-            if row.as_ref().is_some_and(|row| self.has_written(&row.key)) {
+            if let Some(locked) = row
+                && self.has_written(&locked.key)?
+            {
                 *row = None;
             }
         }

@@ -10,6 +10,7 @@ use sql_types::internal::TypeArena;
 
 use crate::evaluation::statement_state::TriggerCall;
 use crate::foundation::Row;
+use crate::foundation::spillable::Spillable;
 
 pub(crate) struct Pending {
     /// The constraint or constraint trigger.
@@ -22,9 +23,9 @@ pub(crate) struct Pending {
 
 pub(crate) enum Work {
     /// The referencing table, and key values of its foreign key.
-    ForeignKey(Oid, KeyEvent, BTreeSet<Row>),
+    ForeignKey(Oid, KeyEvent, Spillable<BTreeSet<Row>>),
     /// An index, and the keys of rows that may violate its unique or exclusion constraint.
-    Index(Oid, Vec<Bytes>),
+    Index(Oid, Spillable<Vec<Bytes>>),
     Trigger(TriggerCall),
 }
 

@@ -12,6 +12,7 @@ use super::exclusion::Exclusion;
 use crate::catalog::rules::{BoundIndex, Rules};
 use crate::evaluation::Context;
 use crate::evaluation::session_state::deferred::Work;
+use crate::foundation::spillable::Spillable;
 use crate::foundation::{Row, layout};
 use crate::statements::routines;
 
@@ -19,7 +20,9 @@ use crate::statements::routines;
 pub(crate) async fn verify_deferred(context: &Context) -> Result<()> {
     loop {
         let due = context.session().variables().deferred.take_due();
-        let mut keys = BTreeMap::new();
+        // The values of small statements are checked together.
+        let mut merged = BTreeMap::new();
+        let mut spilled = Vec::new();
         if due.is_empty() {
             return Ok(());
         }
@@ -33,12 +36,15 @@ pub(crate) async fn verify_deferred(context: &Context) -> Result<()> {
         };
         for pending in &due {
             match &pending.work {
-                Work::ForeignKey(child, event, values) => keys
+                Work::ForeignKey(child, event, Spillable::Resident(values)) => merged
                     .entry((*child, pending.constraint, *event))
                     .or_insert_with(BTreeSet::new)
                     .extend(values.iter().cloned()),
+                Work::ForeignKey(child, event, values) => {
+                    spilled.push(((*child, pending.constraint, *event), values));
+                }
                 Work::Index(index, keys) if let Some(rules) = rules(pending.source)? => {
-                    verify_written(context, &rules, *index, keys).await?
+                    verify_written(context, &rules, *index, &keys.load()?).await?
                 }
                 Work::Trigger(call)
                     if context
@@ -52,7 +58,13 @@ pub(crate) async fn verify_deferred(context: &Context) -> Result<()> {
                 _ => {}
             }
         }
-        for ((child, constraint, event), values) in keys {
+        let merged = merged
+            .into_iter()
+            .map(|(key, values)| (key, Spillable::Resident(values)));
+        let spilled = spilled
+            .into_iter()
+            .map(|(key, values)| (key, values.clone()));
+        for ((child, constraint, event), values) in Vec::from_iter(merged.chain(spilled)) {
             if let Some(link) = rules(child)?.and_then(|rules| {
                 rules
                     .outgoing
@@ -60,7 +72,7 @@ pub(crate) async fn verify_deferred(context: &Context) -> Result<()> {
                     .find(|link| link.oid == constraint)
                     .cloned()
             }) {
-                link.verify(context, event, values).await?;
+                link.verify(context, event, values.into_loaded()?).await?;
             }
         }
     }

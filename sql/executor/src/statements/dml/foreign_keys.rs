@@ -4,6 +4,8 @@
 //! end, or at commit for a deferred constraint, a value is a violation if a child row has it and no
 //! parent row does. Checks read the newest committed data, and the locks described in
 //! [`super::writer`] keep their results true until commit.
+//!
+//! A large statement spills those values in batches, which are enforced in the order of its changes.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -30,8 +32,9 @@ use crate::evaluation::Context;
 use crate::evaluation::query::access::{AccessPath, column_in};
 use crate::evaluation::query::scan::{Cursor, project};
 use crate::evaluation::session_state::deferred::{KeyEvent, Pending, Work};
-use crate::evaluation::statement_state::KeyChanges;
+use crate::evaluation::statement_state::{ChangedKeys, KeyChanges};
 use crate::foundation::offload::leave_io_thread;
+use crate::foundation::spillable::{Encode, Spillable, is_batch_full};
 use crate::foundation::{Row, layout};
 
 /// The index entries that some values reference, and the tables of those that are not rows
@@ -43,19 +46,29 @@ impl KeyChanges {
         let is_enforced = !rules.skips_foreign_keys && !context.settings.is_replica;
         Self {
             rules,
-            referenced: BTreeMap::new(),
-            removed: BTreeMap::new(),
-            unchecked: BTreeMap::new(),
+            spilled: Vec::new(),
+            keys: ChangedKeys::default(),
             is_enforced,
             budget: context.budget(),
         }
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.referenced.is_empty() && self.removed.is_empty() && self.unchecked.is_empty()
+        self.spilled.is_empty() && self.keys.is_empty()
     }
 
-    pub(super) fn record(&mut self, change: &Change) -> Result<()> {
+    fn spill(&mut self, context: &Context) -> Result<()> {
+        self.spilled.push(context.spill(&self.keys)?);
+        self.keys = ChangedKeys::default();
+        self.budget.clear();
+        Ok(())
+    }
+
+    pub(super) fn record(&mut self, context: &Context, change: &Change) -> Result<()> {
+        // Not afterwards, because `record_move` amends the last change.
+        if is_batch_full(self.budget.bytes(), context.memory()) {
+            self.spill(context)?;
+        }
         for (position, _) in self
             .rules
             .indexes
@@ -66,8 +79,10 @@ impl KeyChanges {
             if let ([old, new], Some(version)) = (change.entries(position), &change.new)
                 && old != new
             {
-                self.budget.charge_bytes(size_of::<Bytes>())?;
-                self.unchecked
+                self.budget
+                    .charge_bytes(size_of::<Bytes>() + version.key.len())?;
+                self.keys
+                    .unchecked
                     .entry(position)
                     .or_default()
                     .push(version.key.clone());
@@ -110,6 +125,7 @@ impl KeyChanges {
                 && (has_moved || old.as_ref() != Some(&new))
                 && link.needs_parent(&new)
                 && self
+                    .keys
                     .referenced
                     .entry(position)
                     .or_default()
@@ -124,7 +140,11 @@ impl KeyChanges {
                 && !old.iter().any(Datum::is_null)
             {
                 self.budget.charge_row(&old)?;
-                self.removed.entry(position).or_default().insert(old, new);
+                self.keys
+                    .removed
+                    .entry(position)
+                    .or_default()
+                    .insert(old, new);
             }
         }
         Ok(())
@@ -139,7 +159,7 @@ impl KeyChanges {
         to: &Rules,
         catalog: &Catalog,
     ) {
-        for (position, removed) in &mut self.removed {
+        for (position, removed) in &mut self.keys.removed {
             let link = &self.rules.incoming[*position];
             if catalog
                 .objects()
@@ -185,16 +205,62 @@ fn is_identical(a: &[Datum], b: &[Datum]) -> bool {
 
 /// Runs referential actions until no more keys change, then verifies or defers the checks.
 pub(super) async fn enforce(context: &Context, changes: Vec<KeyChanges>) -> Result<()> {
-    let mut queue = VecDeque::from(changes);
-    let mut checks = Vec::new();
-    while let Some(KeyChanges {
-        rules,
-        referenced,
-        removed,
-        unchecked,
-        ..
-    }) = queue.pop_front()
-    {
+    let mut enforcement = Enforcement {
+        context,
+        queue: VecDeque::from(changes),
+        checks: Vec::new(),
+        is_large: false,
+    };
+    while let Some(changes) = enforcement.queue.pop_front() {
+        enforcement.is_large |= !changes.spilled.is_empty();
+        for keys in changes.spilled {
+            enforcement.act(&changes.rules, keys.into_loaded()?).await?;
+        }
+        enforcement.act(&changes.rules, changes.keys).await?;
+    }
+    verify_or_defer(context, enforcement.checks).await
+}
+
+/// Key values that must have a parent or no child, once all actions have run.
+type Check = (Arc<Link>, KeyEvent, Spillable<BTreeSet<Row>>);
+
+struct Enforcement<'a> {
+    context: &'a Context,
+    queue: VecDeque<KeyChanges>,
+    checks: Vec<Check>,
+    /// Set once changes have spilled. All that they cause then spills too, or what is left of each
+    /// batch would add up.
+    is_large: bool,
+}
+
+impl Enforcement<'_> {
+    fn keep<T: Encode>(&self, batch: T) -> Result<Spillable<T>> {
+        if self.is_large {
+            self.context.spill(&batch)
+        } else {
+            Ok(Spillable::Resident(batch))
+        }
+    }
+
+    fn add_check(
+        &mut self,
+        link: &Arc<Link>,
+        event: KeyEvent,
+        values: BTreeSet<Row>,
+    ) -> Result<()> {
+        let values = self.keep(values)?;
+        self.checks.push((link.clone(), event, values));
+        Ok(())
+    }
+
+    /// Runs the actions of one batch.
+    async fn act(&mut self, rules: &Arc<Rules>, keys: ChangedKeys) -> Result<()> {
+        let context = self.context;
+        let ChangedKeys {
+            referenced,
+            removed,
+            unchecked,
+        } = keys;
         context.check_interrupt()?;
         for (position, keys) in unchecked {
             let index = &rules.indexes[position];
@@ -209,7 +275,7 @@ pub(super) async fn enforce(context: &Context, changes: Vec<KeyChanges>) -> Resu
                 constraint,
                 deferral: index.options.deferral.unwrap_or_default(),
                 source,
-                work: Work::Index(index.definition.oid, keys),
+                work: Work::Index(index.definition.oid, self.keep(keys)?),
             };
             let due = context
                 .session()
@@ -217,7 +283,7 @@ pub(super) async fn enforce(context: &Context, changes: Vec<KeyChanges>) -> Resu
                 .deferred
                 .postpone(pending, context.types());
             if let Some(Work::Index(index, keys)) = due {
-                verify_written(context, &rules, index, &keys).await?;
+                verify_written(context, rules, index, &keys.into_loaded()?).await?;
             }
         }
         for (position, mut changed) in removed {
@@ -244,14 +310,19 @@ pub(super) async fn enforce(context: &Context, changes: Vec<KeyChanges>) -> Resu
                         .propagate(context, action, &values, &replacements)
                         .await;
                     context.is_cascading.store(false, Ordering::Relaxed);
-                    queue.extend(caused?);
+                    for mut changes in caused? {
+                        if self.is_large {
+                            changes.spill(context)?;
+                        }
+                        self.queue.push_back(changes);
+                    }
                 }
                 match action {
                     ReferentialAction::NoAction | ReferentialAction::SetDefault => {
-                        checks.push((link.clone(), KeyEvent::Removed, values))
+                        self.add_check(link, KeyEvent::Removed, values)?
                     }
                     ReferentialAction::Restrict => {
-                        checks.push((link.clone(), KeyEvent::Restricted, values))
+                        self.add_check(link, KeyEvent::Restricted, values)?
                     }
                     ReferentialAction::Cascade | ReferentialAction::SetNull => {}
                 }
@@ -259,13 +330,13 @@ pub(super) async fn enforce(context: &Context, changes: Vec<KeyChanges>) -> Resu
         }
         for (position, values) in referenced {
             context.guard_to_lock(rules.outgoing[position].parent.oid);
-            checks.push((
-                rules.outgoing[position].clone(),
-                KeyEvent::Referenced,
-                values,
-            ));
+            self.add_check(&rules.outgoing[position], KeyEvent::Referenced, values)?;
         }
+        Ok(())
     }
+}
+
+async fn verify_or_defer(context: &Context, checks: Vec<Check>) -> Result<()> {
     for (link, event, values) in checks {
         let source = if event == KeyEvent::Referenced {
             link.child.oid
@@ -288,7 +359,7 @@ pub(super) async fn enforce(context: &Context, changes: Vec<KeyChanges>) -> Resu
             .deferred
             .postpone(pending, context.types());
         if let Some(Work::ForeignKey(.., values)) = due {
-            link.verify(context, event, values).await?;
+            link.verify(context, event, values.into_loaded()?).await?;
         }
     }
     Ok(())
@@ -585,6 +656,7 @@ impl Link {
             .iter()
             .map(|(old, new)| (self.comparable(old.clone()), new.as_ref()))
             .collect();
+        let mut batches = Vec::new();
         let mut changes = Vec::new();
         let mut budget = context.budget();
         while let Some(rows) = cursor.next_unfiltered(context).await? {
@@ -606,11 +678,17 @@ impl Link {
                     )
                 };
                 changes.push((old, new));
+                if is_batch_full(budget.bytes(), context.memory()) {
+                    batches.push(context.spill(&std::mem::take(&mut changes))?);
+                    budget.clear();
+                }
             }
         }
-        target
-            .change(changes, &mut Returning::new(context, &[]))
-            .await?;
+        batches.push(Spillable::Resident(changes));
+        let mut returning = Returning::new(context, &[]);
+        for batch in batches {
+            target.change(batch.into_loaded()?, &mut returning).await?;
+        }
         target.end()
     }
 

@@ -161,7 +161,7 @@ impl Insert {
         let upsert = self
             .upsert
             .as_ref()
-            .map(|(clause, arbiters)| Upsert::new(clause, arbiters));
+            .map(|(clause, arbiters)| Upsert::new(context, clause, arbiters));
         match &self.source {
             Source::Values(list) => {
                 for batch in list.chunks(self.batch_rows) {

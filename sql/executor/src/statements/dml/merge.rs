@@ -1,12 +1,11 @@
 //! `MERGE`: one action for each row of the source joined to the target.
 
-use std::collections::HashSet;
 use std::sync::Arc;
 
 use sql_planner::effects::{self, MergeAction, RowCheck, Subject};
 use sql_planner::internal::{Assignment, Query};
 use sql_planner::objects::Event;
-use sql_storage::{LockMode, LockWait};
+use sql_storage::{KeySet, LockMode, LockWait};
 use sql_types::internal::{Datum, Error, Result};
 
 use super::insert::complete_rows;
@@ -64,7 +63,7 @@ impl Merge {
         )?;
         let mut joined = self.source.run(context).await?;
         let mut returning = Returning::new(context, &[]);
-        let mut changed = HashSet::new();
+        let mut changed = KeySet::new(context.memory());
         while let Some(rows) = joined.next_batch().await? {
             for mut row in rows {
                 if !self
@@ -98,19 +97,18 @@ impl Merge {
         &self,
         target: &mut Target,
         row: &mut Row,
-        changed: &mut HashSet<Datum>,
+        changed: &mut KeySet,
         returning: &mut Returning<'_>,
     ) -> Result<bool> {
         let context = &*target.context.clone();
         let table = &self.rules.table;
-        let key = row[table.key_position()].clone();
-        if key.is_null() {
+        if row[table.key_position()].is_null() {
             return Ok(false);
         }
         let Some((event, _)) = self.choose(context, row, true).await? else {
             return Ok(true);
         };
-        if !changed.insert(key) || target.is_changed_by_other_part(row)? {
+        if !changed.insert(layout::row_key(table, row)?)? || target.is_changed_by_other_part(row)? {
             return Err(affected_twice());
         }
         target.require_unwritten(row)?;

@@ -1,12 +1,11 @@
 //! `UPDATE` and `DELETE`: find rows in the snapshot, lock them, and change their newest versions.
 
-use std::collections::HashSet;
 use std::sync::Arc;
 
 use sql_planner::effects::RowCheck;
 use sql_planner::internal::{Assignment, Expr};
 use sql_planner::objects::Event;
-use sql_storage::{LockMode, View};
+use sql_storage::{KeySet, LockMode, View};
 use sql_types::Result;
 
 use super::{Handoff, Returning, Target, assign, assigned_columns};
@@ -17,8 +16,8 @@ use crate::evaluation::locks::rows::{LockRequest, lock_and_recheck};
 use crate::evaluation::query::QueryPlan;
 use crate::evaluation::query::access::AccessPath;
 use crate::evaluation::query::scan::Cursor;
-use crate::foundation::Row;
 use crate::foundation::short::are_short;
+use crate::foundation::{Row, layout};
 use crate::statements::plan::Input;
 
 pub(crate) struct Modify {
@@ -207,14 +206,19 @@ impl Modify {
             }
             Source::Join(query) => {
                 let mut joined = query.run(context).await?;
-                let mut seen = HashSet::new();
-                while let Some(mut rows) = joined.next_batch().await? {
+                let mut seen = KeySet::new(context.memory());
+                while let Some(rows) = joined.next_batch().await? {
                     if table.view().is_some() {
                         self.change(context, rows, target, returning).await?;
                         continue;
                     }
-                    rows.retain(|row| seen.insert(row[table.key_position()].clone()));
-                    self.lock_and_change(context, rows, target, returning)
+                    let mut first_matches = Vec::with_capacity(rows.len());
+                    for row in rows {
+                        if seen.insert(layout::row_key(table, &row)?)? {
+                            first_matches.push(row);
+                        }
+                    }
+                    self.lock_and_change(context, first_matches, target, returning)
                         .await?;
                 }
             }

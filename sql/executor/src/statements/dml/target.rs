@@ -293,7 +293,7 @@ impl Target {
             && self.context.compound.get().is_some()
             && self
                 .context
-                .has_written(&layout::row_key(&self.rules.table, row)?))
+                .has_written(&layout::row_key(&self.rules.table, row)?)?)
     }
 
     /// Fails if a trigger or function has written a row that the statement has found in its

@@ -9,7 +9,8 @@ use sql_types::internal::{Datum, Result};
 use crate::catalog::rules::{BoundTrigger, Rules};
 use crate::evaluation::Context;
 use crate::evaluation::session_state::deferred::{Pending, Work};
-use crate::evaluation::statement_state::{AfterEvents, Transitions, TriggerCall};
+use crate::evaluation::statement_state::{AfterEvents, SpilledCalls, Transitions, TriggerCall};
+use crate::foundation::spillable::is_batch_full;
 use crate::foundation::{Row, lock};
 use crate::statements::routines;
 
@@ -131,53 +132,97 @@ impl Context {
         {
             if let Some(call) = trigger.call(self, &rules.table, trigger_event, new)? {
                 let after = &mut *lock(&self.after);
-                call.old.iter().chain(&call.new).try_for_each(|row| {
+                let budget = after.budget.get_or_insert_with(|| self.budget());
+                if is_batch_full(budget.bytes(), self.memory()) {
                     after
-                        .budget
-                        .get_or_insert_with(|| self.budget())
-                        .charge_row(row)
-                })?;
+                        .spilled
+                        .push(self.spill_calls(std::mem::take(&mut after.calls))?);
+                    budget.clear();
+                }
+                for row in call.old.iter().chain(&call.new) {
+                    budget.charge_row(row)?;
+                }
                 after.calls.push(call);
             }
         }
         Ok(())
     }
 
+    fn spill_calls(&self, calls: Vec<TriggerCall>) -> Result<SpilledCalls> {
+        let mut templates: Vec<TriggerCall> = Vec::new();
+        let mut rows = Vec::with_capacity(calls.len());
+        for mut call in calls {
+            let own_rows = (call.old.take(), call.new.take());
+            let position = templates.iter().rposition(|other| other.is_like(&call));
+            let position = position.unwrap_or_else(|| {
+                templates.push(call);
+                templates.len() - 1
+            });
+            rows.push((position, own_rows));
+        }
+        Ok(SpilledCalls {
+            templates: templates.into_iter().map(Some).collect(),
+            calls: self.spill(&rows)?,
+        })
+    }
+
     /// Forgets the `AFTER` statement triggers that an earlier part of the statement has queued, so
     /// that they fire after the last.
     pub(super) fn cancel_statement_triggers(&self, table: Oid, event: Event) {
-        let is_per_row = |call: &TriggerCall| call.old.is_some() || call.new.is_some();
-        lock(&self.after)
-            .calls
-            .retain(|call| is_per_row(call) || call.table.oid != table || call.event != event);
+        let is_cancelled = |call: &TriggerCall| {
+            !call.is_per_row() && call.table.oid == table && call.event == event
+        };
+        let after = &mut *lock(&self.after);
+        after.calls.retain(|call| !is_cancelled(call));
+        for batch in &mut after.spilled {
+            for template in &mut batch.templates {
+                template.take_if(|call| is_cancelled(call));
+            }
+        }
     }
 
     /// Fires or postpones the statement's `AFTER` triggers.
     pub(in crate::statements) fn fire_after(&self) -> Result<()> {
         let AfterEvents {
+            spilled,
             calls,
             budget: _reserved,
         } = std::mem::take(&mut *lock(&self.after));
-        for call in calls {
-            let deferral = call
-                .trigger
-                .trigger()
-                .and_then(|trigger| trigger.constraint)
-                .unwrap_or_default();
-            let pending = Pending {
-                constraint: call.trigger.oid,
-                deferral,
-                source: call.table.oid,
-                work: Work::Trigger(call),
-            };
-            let due = self
-                .session()
-                .variables()
-                .deferred
-                .postpone(pending, self.types());
-            if let Some(Work::Trigger(call)) = due {
-                routines::fire(self, &call)?;
+        for batch in spilled {
+            for (position, (old, new)) in batch.calls.into_loaded()? {
+                if let Some(template) = batch.templates[position].clone() {
+                    self.fire_or_postpone(TriggerCall {
+                        old,
+                        new,
+                        ..template
+                    })?;
+                }
             }
+        }
+        calls
+            .into_iter()
+            .try_for_each(|call| self.fire_or_postpone(call))
+    }
+
+    fn fire_or_postpone(&self, call: TriggerCall) -> Result<()> {
+        let deferral = call
+            .trigger
+            .trigger()
+            .and_then(|trigger| trigger.constraint)
+            .unwrap_or_default();
+        let pending = Pending {
+            constraint: call.trigger.oid,
+            deferral,
+            source: call.table.oid,
+            work: Work::Trigger(call),
+        };
+        let due = self
+            .session()
+            .variables()
+            .deferred
+            .postpone(pending, self.types());
+        if let Some(Work::Trigger(call)) = due {
+            routines::fire(self, &call)?;
         }
         Ok(())
     }

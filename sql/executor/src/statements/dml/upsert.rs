@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use bytes::Bytes;
 use sql_planner::effects::Subject;
 use sql_planner::internal::{ConflictTarget, Expr, OnConflict};
-use sql_storage::{Isolation, LockMode, View};
+use sql_storage::{Isolation, KeySet, LockMode, View};
 use sql_types::Result;
 
 use super::exclusion::Exclusion;
@@ -25,15 +25,15 @@ pub(super) struct Upsert<'a> {
     /// Positions of the indexes whose conflicts are handled.
     arbiters: &'a [usize],
     /// The keys of the rows that the statement has inserted or updated.
-    written: Mutex<HashSet<Bytes>>,
+    written: Mutex<KeySet>,
 }
 
 impl<'a> Upsert<'a> {
-    pub(super) fn new(clause: &'a OnConflict, arbiters: &'a [usize]) -> Self {
+    pub(super) fn new(context: &Context, clause: &'a OnConflict, arbiters: &'a [usize]) -> Self {
         Self {
             clause,
             arbiters,
-            written: Mutex::default(),
+            written: Mutex::new(KeySet::new(context.memory())),
         }
     }
 
@@ -100,7 +100,7 @@ impl<'a> Upsert<'a> {
                 .await?;
             let Some(key) = conflicting_row(target.writer(rules), arbiters, proposed)? else {
                 if !is_excluded(&context, rules, arbiters, proposed).await? {
-                    lock(&self.written).insert(proposed.key.clone());
+                    lock(&self.written).insert(proposed.key.clone())?;
                     target.write(rules, vec![change], returning).await?;
                 }
                 continue;
@@ -108,7 +108,7 @@ impl<'a> Upsert<'a> {
             let Some(update) = &self.clause.update else {
                 continue;
             };
-            let is_repeated = lock(&self.written).contains(&key) || context.has_written(&key);
+            let is_repeated = lock(&self.written).contains(&key)? || context.has_written(&key)?;
             ensure!(
                 !is_repeated,
                 CARDINALITY_VIOLATION,
@@ -143,7 +143,9 @@ impl<'a> Upsert<'a> {
                 target
                     .change_claimed(vec![(both, Some(new))], returning)
                     .await?;
-                lock(&self.written).extend(target.writer(rules).last_key.take());
+                if let Some(key) = target.writer(rules).last_key.take() {
+                    lock(&self.written).insert(key)?;
+                }
             }
         }
         Ok(())

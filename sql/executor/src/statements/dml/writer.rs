@@ -20,7 +20,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use sql_planner::metadata::{Privilege, Table};
-use sql_storage::{LockMode, LockWait, Locked};
+use sql_storage::{KeySet, LockMode, LockWait, Locked};
 use sql_types::internal::{Datum, Result, Type};
 
 use super::concurrent_update;
@@ -358,15 +358,13 @@ impl Writer {
             self.last_key = Some(new.key.clone());
         }
         if let Some(compound) = self.context.compound.get() {
-            lock(&compound.written).extend(
-                change
-                    .old
-                    .iter()
-                    .chain(&change.new)
-                    .map(|version| version.key.clone()),
-            );
+            let mut written = lock(&compound.written);
+            let written = written.get_or_insert_with(|| KeySet::new(self.context.memory()));
+            for version in change.old.iter().chain(&change.new) {
+                written.insert(version.key.clone())?;
+            }
         }
-        self.key_changes.record(change)
+        self.key_changes.record(&self.context, change)
     }
 
     fn store(&mut self, key: &Bytes, value: Option<Bytes>) -> Result<()> {

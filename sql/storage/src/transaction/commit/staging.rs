@@ -63,8 +63,8 @@ impl Transaction {
         let is_large = writes.is_large();
         // The catalog goes last. The store applies the last part at once, and every statement waits
         // until the catalog is applied.
-        let catalog_part = if database.is_distributed() && is_large {
-            writes.take_catalog_part()
+        let mut final_part = if database.is_distributed() && is_large {
+            writes.take_catalog_part()?
         } else {
             None
         };
@@ -75,16 +75,23 @@ impl Transaction {
             Vec::new()
         };
         let moves = writes.take_moves();
+        // Only for a staged commit does the engine assume that a key which is still in use may have
+        // another row.
+        if moves.is_none() {
+            final_part.get_or_insert_default();
+        }
 
         let command = if frees_memory {
             "SQL.FORCESTAGE"
         } else {
             "SQL.STAGE"
         };
-        let mut parts = writes.parts(is_level_4).chain(catalog_part);
-        let mut last_part = parts.next().unwrap_or_default();
+        let mut parts = writes.parts(is_level_4)?;
+        let mut encode_next =
+            || -> Result<_> { Ok(parts.encode_next()?.or_else(|| final_part.take())) };
+        let mut last_part = encode_next()?.unwrap_or_default();
         let mut staged_parts = 0_u64;
-        for next_part in parts {
+        while let Some(next_part) = encode_next()? {
             check()?;
             // A part is stored under its number, so repeating the request is harmless.
             let args = Args::default()
@@ -110,7 +117,10 @@ impl Transaction {
             let stays_in_store = to.as_ref().is_none_or(|to| database.place_of(to) == place);
             !has_staged_parts && stays_in_store
         };
-        if is_level_4 && moves.iter().all(can_follow) {
+        if is_level_4
+            && let Some(moves) = moves
+            && moves.iter().all(can_follow)
+        {
             for (from, to) in moves {
                 args = args.arg("MOVE").arg(from).arg(to.unwrap_or_default());
             }

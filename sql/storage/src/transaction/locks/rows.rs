@@ -62,10 +62,10 @@ impl Transaction {
         let engine_follows_rows = self.0.database.is_level_4();
         // The store cannot follow a row that an earlier statement of this transaction has written,
         // because it has not seen that. No other transaction can have moved such a row.
-        let is_own: Vec<_> = keys
+        let is_own = keys
             .iter()
-            .map(|key| self.state().writes.get(key, View::Statement).is_some())
-            .collect();
+            .map(|key| Ok(self.state().writes.get(key, View::Statement)?.is_some()))
+            .collect::<Result<Vec<_>>>()?;
         let request = |index: usize| {
             if engine_follows_rows && !is_own[index] {
                 (mode, Policy::Row(wait))
@@ -104,7 +104,7 @@ impl Transaction {
             let key = new_key.unwrap_or_else(|| key.clone());
             let is_same_row = !locked.skipped && (is_own || !is_absent);
             let own_write = if is_same_row {
-                state.writes.get(&key, View::Latest)
+                state.writes.get(&key, View::Latest)?
             } else {
                 None
             };

@@ -173,7 +173,7 @@ impl State {
         self.keys.read += rows.len() as u64;
         for (key, value) in &mut rows {
             self.note_read(View::Statement, || KeyRange::key(key));
-            match self.writes.get(key, View::Statement) {
+            match self.writes.get(key, View::Statement)? {
                 None => {}
                 Some(Some(own)) => *value = own,
                 Some(None) => return Ok(None),

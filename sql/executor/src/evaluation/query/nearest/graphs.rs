@@ -108,7 +108,7 @@ impl Graphs {
         let Some(nearest) = graph.nearest(target, breadth) else {
             return Ok(None);
         };
-        let written = transaction.written_keys(&shared.range);
+        let written = transaction.written_keys(&shared.range)?;
         let entries = nearest.iter().chain(&differing).chain(&written);
         Ok(Some(entries.map(|entry| row_key(table, entry)).collect()))
     }

@@ -1,5 +1,5 @@
-//! Fills an index while its table is locked. The entries are encoded into one buffer, sorted, and
-//! given to the transaction together.
+//! Fills an index while its table is locked. The entries are encoded, sorted in memory or in a
+//! temporary file, and given to the transaction together.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
@@ -74,10 +74,13 @@ impl Editor {
                 {
                     budget.charge_bytes(excess + RESERVED_BYTES)?;
                 }
+                for rows in [&mut entries.rows, &mut entries.deferrable_keys] {
+                    rows.spill_if_full(context.memory(), context)?;
+                }
             }
         }
         if let Some(duplicate) = entries.sort(context, &index)? {
-            let key = layout::referenced_key(table, duplicate);
+            let key = layout::referenced_key(table, &duplicate);
             let value = self
                 .transaction()
                 .get(std::slice::from_ref(&key), View::Latest)
@@ -216,7 +219,7 @@ impl Entries {
     }
 
     /// Returns the value of an entry that has a duplicate, if there is one.
-    fn sort(&mut self, context: &Context, index: &BoundIndex) -> Result<Option<&[u8]>> {
+    fn sort(&mut self, context: &Context, index: &BoundIndex) -> Result<Option<Vec<u8>>> {
         self.rows.sort(context)?;
         self.deferrable_keys.sort(context)?;
         let keys = if index.definition.unique {
@@ -224,10 +227,6 @@ impl Entries {
         } else {
             &self.deferrable_keys
         };
-        Ok(keys
-            .iter()
-            .zip(keys.iter().skip(1))
-            .find(|(a, b)| a.0 == b.0)
-            .map(|(_, (_, value))| value))
+        keys.find_duplicate(context)
     }
 }
