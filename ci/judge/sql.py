@@ -65,6 +65,16 @@ def sql_process(server_pid: int) -> int:
     return wait_for("the SQL process", find)
 
 
+def temporary_bytes(pid: int) -> int:
+    """The disk space of a process's unnamed files."""
+    total = 0
+    for descriptor in Path(f"/proc/{pid}/fd").iterdir():
+        with contextlib.suppress(FileNotFoundError):
+            status = descriptor.stat()
+            total += 512 * status.st_blocks if status.st_nlink == 0 else 0
+    return total
+
+
 class Endpoint:
     """A port that speaks the PostgreSQL protocol."""
 

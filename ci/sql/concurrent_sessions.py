@@ -65,7 +65,7 @@ class Bystanders(unittest.TestCase):
             insert_values(900_000),
             "SELECT 1 IN (" + "1," * 1_000_000 + "1)",
             "SELECT '" + "x" * 100_000_000 + "'",
-            "INSERT INTO other SELECT generate_series(1, 100000000)",
+            "INSERT INTO other SELECT generate_series(1, 100000000) RETURNING repeat('x', 1000)",
         ):
             self.assertEqual(outcome(connection, sql), "53200", sql[:40])
         self.assertEqual(outcome(connection, "SELECT length(%s)", ["x" * 100_000_000]), "53200")

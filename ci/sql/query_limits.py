@@ -11,8 +11,6 @@ from judge.suite import run_functions
 
 WIDE = "(select g, repeat('x', 5000) || g as t from generate_series(1, 1000000000) g)"
 TOO_LARGE = [
-    f"select t, count(*) from {WIDE} s group by t",
-    f"select g, max(t) from {WIDE} s group by g",
     f"select count(distinct t) from {WIDE} s",
     f"select string_agg(t, '' order by g) from {WIDE} s",
     f"select count(*) from {WIDE} x join {WIDE} y on x.t < y.t",
@@ -23,7 +21,13 @@ TOO_LARGE = [
     "select string_agg(repeat('x', 5000), '') over () from generate_series(1, 100000) g",
     f"do $$ declare r record; begin for r in select * from {WIDE} s loop end loop; end $$",
 ]
-SPILLING = [f"select * from {WIDE} s order by t", f"select count(*) from {WIDE} x join {WIDE} y using (t)"]
+SPILLING = [
+    f"select * from {WIDE} s order by t",
+    f"select count(*) from {WIDE} x join {WIDE} y using (t)",
+    f"select t, count(*) from {WIDE} s group by t",
+    f"select g, max(t) from {WIDE} s group by g",
+    f"select count(*) from (select distinct t from {WIDE} s) d",
+]
 ENDLESS = [
     "select count(*) from generate_series(1, 1000000000000)",
     "select g from generate_series(1, 1000000000000) g where g < 0",

@@ -1,0 +1,284 @@
+"""Transactions and groupings that are many times the memory of a statement: their results, their memory, and kills."""
+
+import contextlib
+import os
+import signal
+import unittest
+from collections.abc import Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any
+
+import psycopg
+from judge import resp
+from judge.polling import wait_for
+from judge.program import COREWHEEL
+from judge.sharded import ShardedCluster
+from judge.sql import Connection, Endpoint, Postgres, SqlServer, outcome, partitioned, sql_process, temporary_bytes
+from judge.suite import QUICK, run_classes
+
+# The writes spill at a quarter of this, which is about 1,500 rows.
+SMALL_MEMORY = ("--sql-query-memory-mb", "2")
+ROWS = 2500 if QUICK else 30_000
+SOURCE = f"SELECT g, g % 97, repeat(md5(g::text), 6) FROM generate_series(1, {ROWS}) g"
+DIGEST = "SELECT count(*), sum(('x' || left(md5(r::text), 8))::bit(32)::int) FROM ({}) r"
+
+
+class Compared(unittest.TestCase):
+    """Runs each statement on PostgreSQL too."""
+
+    server: SqlServer
+    postgres: Postgres
+    flags = SMALL_MEMORY
+
+    @classmethod
+    def setUpClass(cls) -> None:
+        cls.server = cls.enterClassContext(SqlServer(*cls.flags))
+        cls.postgres = cls.enterClassContext(Postgres())
+
+    def setUp(self) -> None:
+        self.ours = self.enterContext(contextlib.closing(self.server.wait_ready()))
+        self.theirs = self.enterContext(contextlib.closing(self.postgres.connect()))
+        self.succeed("DROP SCHEMA IF EXISTS s CASCADE; CREATE SCHEMA s; SET search_path = s")
+
+    def both(self, sql: str) -> Any:
+        result = outcome(self.ours, sql)
+        self.assertEqual(result, outcome(self.theirs, sql), sql)
+        return result
+
+    def succeed(self, *statements: str) -> None:
+        for sql in statements:
+            self.assertNotRegex(str(self.both(sql)), r"^\w{5}$(?<!BEGIN)", sql)
+
+    def change(self, tables: Sequence[str], *statements: str) -> None:
+        for sql in statements:
+            self.succeed(sql, *(DIGEST.format(f"TABLE {table}") for table in tables))
+
+
+class Writes(Compared):
+    def test_a_table_is_restored_changed_and_emptied(self) -> None:
+        self.succeed("CREATE TABLE t (id int NOT NULL, n int, body text)")
+        for connection in (self.ours, self.theirs):
+            with connection.cursor().copy("COPY t FROM STDIN") as copy:
+                copy.write("".join(f"{row * 7919 % ROWS}\t{row % 97}\t{row:0200}\n" for row in range(ROWS)))
+        self.change(
+            ["t"],
+            "ALTER TABLE t ADD PRIMARY KEY (id)",
+            "CREATE UNIQUE INDEX ON t (body)",
+            "UPDATE t SET n = n + 1",
+            "ALTER TABLE t ALTER n TYPE numeric",
+            "DELETE FROM t WHERE id > 10",
+        )
+        pid = sql_process(self.server.engine.pid)
+        wait_for("the files to be closed", lambda: temporary_bytes(pid) == 0)
+
+    def test_savepoints_and_cursors_see_spilled_writes(self) -> None:
+        self.succeed("CREATE TABLE t (id int PRIMARY KEY, n int, body text UNIQUE)", "BEGIN", f"INSERT INTO t {SOURCE}")
+        self.assertGreater(temporary_bytes(sql_process(self.server.engine.pid)), 0)
+        self.succeed("UPDATE t SET n = -1 WHERE id < 5", "SAVEPOINT a", "DECLARE c CURSOR FOR SELECT id, n FROM t ORDER BY id DESC")
+        self.change(["t"], "UPDATE t SET n = n + 1", "SAVEPOINT b", "DELETE FROM t WHERE id % 3 = 0", "ROLLBACK TO b")
+        self.succeed("FETCH 700 c")
+        self.assertEqual(self.both("INSERT INTO t VALUES (0, 0, repeat(md5('77'), 6))"), "23505")
+        undone = "DO $$ BEGIN DELETE FROM t; RAISE 'undone'; EXCEPTION WHEN raise_exception THEN END $$"
+        self.change(["t"], "ROLLBACK TO a", undone, "COMMIT")
+
+    def test_a_duplicate_is_found_across_runs(self) -> None:
+        self.succeed("CREATE TABLE t (id int, n int, body text)", f"INSERT INTO t {SOURCE}", "INSERT INTO t SELECT * FROM t WHERE id = 5")
+        for sql in ("CREATE UNIQUE INDEX ON t (body)", "ALTER TABLE t ADD UNIQUE (body) DEFERRABLE", "ALTER TABLE t ADD PRIMARY KEY (id)"):
+            self.assertEqual(self.both(sql), "23505")
+        self.succeed("BEGIN", "CREATE INDEX ON t (body)", "DELETE FROM t WHERE id % 2 = 0", "SET enable_seqscan = off")
+        for sql in ("SELECT id FROM t WHERE body > 'f8' ORDER BY body DESC", "COMMIT") * 2:
+            self.succeed(sql)
+
+
+class Statements(Compared):
+    def test_statements_that_remember_their_rows(self) -> None:
+        self.succeed("CREATE TABLE t (id int PRIMARY KEY, n int, body text)", f"INSERT INTO t {SOURCE}")
+        twice = f"(SELECT g % {ROWS} + 1 AS id FROM generate_series(1, {2 * ROWS}) g) s"
+        self.change(
+            ["t"],
+            f"UPDATE t SET n = n + 1 FROM {twice} WHERE t.id = s.id",
+            "UPDATE t SET id = -id",
+            f"INSERT INTO t SELECT g, 0, '' FROM generate_series(-{ROWS // 2}, {ROWS // 2}) g ON CONFLICT (id) DO UPDATE SET n = 7",
+            "WITH gone AS (DELETE FROM t WHERE id % 2 = 0) UPDATE t SET n = 8 WHERE id % 2 <> 0",
+        )
+        repeated = f"(SELECT 2 * (g % {ROWS}) + 1 AS id FROM generate_series(0, {ROWS}) g) s"
+        self.assertEqual(self.both(f"INSERT INTO t SELECT id FROM {repeated} ON CONFLICT (id) DO UPDATE SET n = 9"), "21000")
+        self.assertEqual(self.both(f"MERGE INTO t USING {repeated} ON t.id = s.id WHEN MATCHED THEN DELETE"), "21000")
+
+    def test_foreign_keys(self) -> None:
+        self.succeed(
+            "CREATE TABLE parent (id int, n int, body text PRIMARY KEY)",
+            "CREATE TABLE child (id int UNIQUE DEFERRABLE, n int, body text)",
+            "ALTER TABLE child ADD FOREIGN KEY (body) REFERENCES parent ON UPDATE CASCADE ON DELETE CASCADE DEFERRABLE",
+            "CREATE INDEX ON child (body)",
+            f"BEGIN; SET CONSTRAINTS ALL DEFERRED; INSERT INTO child {SOURCE}; SAVEPOINT a; INSERT INTO parent {SOURCE} WHERE g <> 9",
+        )
+        self.assertEqual(self.both("SET CONSTRAINTS ALL IMMEDIATE"), "23503")
+        self.succeed("ROLLBACK TO a", f"INSERT INTO parent {SOURCE}", "COMMIT")
+        self.assertEqual(self.both("UPDATE child SET id = greatest(id, 2) + 1"), "23505")
+        self.assertEqual(self.both("INSERT INTO child SELECT -id, n, body || repeat('x', (id = 3)::int) FROM parent ORDER BY id"), "23503")
+        self.change(
+            ["parent", "child"],
+            "UPDATE parent SET body = body || 'x'",
+            "DELETE FROM parent WHERE id % 2 = 0",
+            "UPDATE child SET body = (SELECT min(body) FROM parent)",
+            "DELETE FROM parent",
+        )
+
+    def test_after_triggers(self) -> None:
+        self.succeed(
+            "CREATE TYPE mood AS ENUM ('low', 'high'); CREATE TABLE t (id int PRIMARY KEY, n int, body text, mood mood DEFAULT 'low')",
+            "CREATE TABLE log (position serial, entry text)",
+            f"INSERT INTO t {SOURCE}",
+            """CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+                IF new.id IS NULL OR new.id % 100 = 0 THEN INSERT INTO log (entry) VALUES (concat(tg_name, old, new)); END IF;
+                RETURN NULL; END $$""",
+            "CREATE TRIGGER each_row AFTER UPDATE ON t FOR EACH ROW EXECUTE FUNCTION note()",
+            "CREATE TRIGGER once AFTER UPDATE ON t EXECUTE FUNCTION note()",
+        )
+        self.change(["t", "log"], "UPDATE t SET mood = 'high'")
+
+
+class Groups(Compared):
+    flags = ("--sql-query-memory-mb", "8")
+
+    def test_more_groups_than_fit(self) -> None:
+        rows = f"SELECT g, g % 3 AS few, nullif(g * 7919 % {ROWS}, 5) AS many FROM generate_series(1, {3 * ROWS}) g"
+        self.succeed(f"CREATE TABLE t AS SELECT *, repeat(md5(many::text), 20) AS wide FROM ({rows}) s", "SET work_mem = '64kB'")
+        queries = [
+            "SELECT wide, count(*), sum(g), count(DISTINCT few), string_agg(g::text, ',' ORDER BY g) FROM t GROUP BY wide",
+            "SELECT many, max(wide) FROM t GROUP BY many",
+            "SELECT many * 0.5, (many % 2)::float8, avg(g)::numeric(20, 2) FROM t GROUP BY 1, 2",
+            "SELECT DISTINCT wide FROM t",
+            "SELECT count(DISTINCT wide) FROM t",
+            "SELECT wide FROM t UNION SELECT wide || 'x' FROM t",
+            "SELECT row_number() OVER (), g FROM (SELECT DISTINCT ON (many) g FROM t ORDER BY many, g DESC) s",
+            "SELECT few, wide, count(*) FROM (SELECT * FROM t ORDER BY few OFFSET 0) s GROUP BY few, wide ORDER BY few",
+        ]
+        self.succeed(*map(DIGEST.format, queries))
+        self.ours.execute("SET temp_file_limit = '100kB'")
+        self.assertEqual(outcome(self.ours, DIGEST.format(queries[0])), "53400")
+
+
+def info(client: Any, field: str) -> int:
+    return int(resp.info(client)[field])
+
+
+class Kills(unittest.TestCase):
+    """Each round adds 1 to every row, and kills a process at one stage. The rows must then agree with each other."""
+
+    def interrupt(self, endpoint: Endpoint, is_due: Callable[[], object], kill: Callable[[], object]) -> None:
+        def update(connection: Connection) -> bool:
+            try:
+                return bool(outcome(connection, "UPDATE t SET n = n + 1") == f"UPDATE {ROWS}")
+            except psycopg.OperationalError:
+                return False
+
+        def read() -> Any:
+            with contextlib.suppress(psycopg.OperationalError), endpoint.wait_ready() as connection:
+                connection.execute("SET enable_seqscan = off")
+                by_index = outcome(connection, "SELECT n, count(*) FROM t WHERE n >= 0 GROUP BY n")
+                connection.execute("RESET enable_seqscan")
+                by_row = outcome(connection, "SELECT n + 0, count(body) FROM t GROUP BY 1")
+                return isinstance(by_index, list) and isinstance(by_row, list) and (by_index, by_row)
+
+        [(before, _)], _ = wait_for("the rows", read)
+        with contextlib.closing(endpoint.wait_ready()) as connection, ThreadPoolExecutor() as pool:
+            running = pool.submit(update, connection)
+            wait_for("the stage", lambda: running.done() or is_due())
+            kill()
+            is_acknowledged = running.result()
+        # Waits for a commit that is still being applied.
+        with endpoint.wait_ready() as connection:
+            wait_for("the locks", lambda: outcome(connection, "DO $$ BEGIN LOCK t; END $$") == "DO")
+        by_index, by_row = wait_for("the rows", read)
+        self.assertEqual(by_index, by_row)
+        self.assertIn(by_row, [[(before + added, ROWS)] for added in ([1] if is_acknowledged else [0, 1])])
+
+    def stages(self, client: Callable[[], Any], pid: Callable[[], int]) -> list[Callable[[], object]]:
+        """While the statement spills, early and late in staging, while the commit is applied, and after it."""
+
+        def has_staged(size: int) -> Callable[[], object]:
+            return lambda: info(client(), "mem_sql_staged") > size
+
+        peak = 0
+
+        def is_applying() -> bool:
+            nonlocal peak
+            staged = info(client(), "mem_sql_staged")
+            peak = max(peak, staged)
+            if staged < peak - 100_000:
+                peak = 0
+                return True
+            return False
+
+        return [lambda: temporary_bytes(pid()) > 0, has_staged(20 * ROWS), has_staged(100 * ROWS), is_applying, lambda: False]
+
+    def create(self, endpoint: Endpoint, partitions: int) -> None:
+        with endpoint.wait_ready() as connection:
+            connection.execute(partitioned("CREATE TABLE t (id int PRIMARY KEY, n int, body text)", partitions))
+            connection.execute("CREATE INDEX ON t (n)")
+            connection.execute(f"INSERT INTO t SELECT g, 0, repeat(md5(g::text), 6) FROM generate_series(1, {ROWS}) g")
+
+    def test_one_server(self) -> None:
+        server = self.enterContext(SqlServer(*SMALL_MEMORY, "--maxmemory", "16mb", "--disk-limit", "256mb"))
+        self.create(server, 0)
+
+        def pid() -> int:
+            return sql_process(server.engine.pid)
+
+        for kill in (server.restart, lambda: os.kill(pid(), signal.SIGKILL)):
+            for stage in range(5):
+                with self.subTest(stage=stage), server.engine.client() as client:
+                    wait_for("no staged writes", lambda: info(client, "mem_sql_staged") < 10_000)
+                    self.interrupt(server, self.stages(lambda: client, pid)[stage], kill)
+
+    def test_two_groups(self) -> None:
+        cluster = ShardedCluster(COREWHEEL, nodes=1, flags=SMALL_MEMORY)
+        second = cluster.create_group("g1")
+        nodes = [cluster.first.nodes[0], second.nodes[0]]
+        endpoint, _ = map(Endpoint.enable, nodes)
+        self.enterContext(cluster).start_group("g1", second)
+        self.create(endpoint, 2)
+        with endpoint.connect() as connection:
+            connection.execute("ALTER TABLE t_0 SET TABLESPACE main")
+            connection.execute("ALTER TABLE t_1 SET TABLESPACE g1")
+        cluster.wait_moved()
+
+        for node in nodes:
+            for stage in range(5):
+
+                def restart(node: Any = node) -> None:
+                    os.kill(sql_process(node.pid), signal.SIGKILL)
+                    node.kill()
+                    node.start()
+
+                with self.subTest(node=nodes.index(node), stage=stage):
+                    wait_for("no staged writes", lambda: info(nodes[1], "mem_sql_staged") < 10_000)
+                    stages = self.stages(lambda: nodes[1], lambda: sql_process(nodes[0].pid))
+                    self.interrupt(endpoint, stages[stage], restart)
+
+
+class Drops(unittest.TestCase):
+    def test_dropping_a_cold_table_does_not_read_it(self) -> None:
+        server = self.enterContext(SqlServer("--maxmemory", "8mb", "--disk-limit", "256mb"))
+        connection = self.enterContext(server.wait_ready())
+        client = self.enterContext(server.engine.client())
+        connection.execute("CREATE TABLE kept AS SELECT 1 AS n; CREATE TABLE t (id int PRIMARY KEY, body text)")
+        connection.execute("INSERT INTO t SELECT g, repeat(md5(g::text), 30) FROM generate_series(1, 30000) g")
+        wait_for("the history to be freed", lambda: info(client, "mem_sql_history") < 100_000)
+        entries, reads = info(client, "spill_entries"), info(client, "spill_reads")
+        self.assertGreater(entries, 4000)
+        with server.connect() as reader:
+            reader.execute("BEGIN ISOLATION LEVEL REPEATABLE READ; TABLE kept")
+            connection.execute("DROP TABLE t")
+            self.assertEqual(outcome(reader, "TABLE kept"), [(1,)])
+        wait_for("the table to be freed", lambda: info(client, "spill_entries") < 20)
+        self.assertLess(info(client, "spill_reads") - reads, 20)
+        server.restart()
+        with server.wait_ready() as connection:
+            self.assertEqual(outcome(connection, "TABLE kept"), [(1,)])
+
+
+if __name__ == "__main__":
+    run_classes(quick=["Writes.test_savepoints_and_cursors_see_spilled_writes", "Groups"])
