@@ -209,7 +209,11 @@ impl Expr {
                     )?
                 }
                 // Measuring the array would make reading one element take linear time.
-                (None, _) if matches!(&self.kind, ExprKind::Call(own) if own.name == "array_subscript") =>
+                (None, _)
+                    if matches!(
+                        &self.kind,
+                        ExprKind::Call(own) if own.name == "array_subscript"
+                    ) =>
                 {
                     let operands = args.iter().map(|arg| arg.eval(row, context));
                     self.apply(&operands.collect::<Result<Vec<_>>>()?, context)?
