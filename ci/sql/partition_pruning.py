@@ -13,6 +13,7 @@ from judge.suite import QUICK, run_classes
 PARTITIONS = 40
 # What a statement may spend regardless of its partitions, which includes planning, and for each that it reads.
 FIXED_REQUESTS, REQUESTS_PER_PARTITION = 14, 2
+BACKGROUND_REQUESTS = {"finish", "renew", "stores", "sweep"}
 COLUMNS = "(a int, b int, c int)"
 STATEMENTS = [
     "SELECT * FROM ranged WHERE a = 55",
@@ -65,6 +66,7 @@ IRREGULAR = {
     "LIST (a)": ["IN (0, 1)", "IN (2, 5)", "IN (3, NULL)", "IN (4)", "IN (7)"],
     "HASH (a, b)": [f"WITH (MODULUS 4, REMAINDER {remainder})" for remainder in range(4)],
 }
+CONDITIONS = ("b IS NULL", "a IS NULL", "a >= 1 AND a < 3", "a <= 4 AND a > 0", "a = 1 AND b > 4", "a IN (1, 5) AND b = 4", "a <> 4")
 
 
 def partitioned(name: str, key: str, bounds: list[str], has_default: bool = False) -> list[str]:
@@ -141,14 +143,15 @@ class Pruning(unittest.TestCase):
             connection.execute("; ".join(statements))
 
     def requests(self, sql: str) -> int:
-        """Those that read, count, sample or lock. The least of two runs, because samples expire."""
+        """The least of two runs, because samples expire."""
         counts = []
         with self.server.engine.client() as engine:
             for _ in range(2):
                 engine.call("CONFIG", "RESETSTAT")
                 result(self.ours, sql)
                 statistics = str(engine.call("INFO", "commandstats"))
-                counts.append(sum(map(int, re.findall(r"sql\.(?:get|scan|run|changes|count|sample|lock):calls=(\d+)", statistics))))
+                calls = re.findall(r"cmdstat_sql\.(\w+):calls=(\d+)", statistics)
+                counts.append(sum(int(count) for name, count in calls if name not in BACKGROUND_REQUESTS))
         return min(counts)
 
     def test_requests_depend_on_the_partitions_that_can_match(self) -> None:
@@ -173,7 +176,7 @@ class Pruning(unittest.TestCase):
                 order = rng.choice(["a, b", "a DESC, b DESC", "c", "c DESC"])
                 for sql in (query, f"{query} ORDER BY {order} LIMIT {rng.randint(1, 30)} OFFSET {rng.randint(0, 2)}"):
                     self.assertEqual(result(self.ours, sql), result(self.reference, sql), sql)
-            for condition in ("b IS NULL", "a IS NULL", "a >= 1 AND a < 3", "a <= 4 AND a > 0", "a = 1 AND b > 4", "a IN (1, 5) AND b = 4", "a <> 4"):
+            for condition in CONDITIONS:
                 query = f"SELECT * FROM {table} WHERE {condition}"
                 self.assertLessEqual(scanned(self.ours, query), scanned(self.reference, query), query)
 
