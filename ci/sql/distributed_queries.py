@@ -158,7 +158,10 @@ class Queries(ThreeGroups):
 
     def test_a_worker_keeps_its_memory_limit(self) -> None:
         sql = "select count(*) from (select distinct customer, id || repeat('x', 15000) from sale) wide"
-        self.assertEqual(outcome(self.db, sql), "53200")
+        self.assertEqual(outcome(self.db, sql), [(4000,)])
+        # Only the worker with the small limit spills.
+        self.db.execute("set temp_file_limit = '1MB'")
+        self.assertEqual(outcome(self.db, sql), "53400")
         self.db.execute("set enable_distributed_queries = off")
         self.assertEqual(outcome(self.db, sql), [(4000,)])
 
