@@ -212,8 +212,13 @@ def distributed_sql(server: Job) -> list[Job]:
         commands[f"partitioned_{name}"] = f"{partitioned} python3 ci/sql/{name}.py --quick"
     for name in ("analytics", "continuous", "cursors", "failover", "indexes", "isolation", "tables", "views"):
         commands[f"spread_{name}"] = f"{spread} python3 ci/sql/{name}.py --quick"
+    built = builds.build("build/sql_cluster", "cargo build --release --locked --bin sql-cluster")
+    cluster = builds.program("sql-cluster", built, "release")
+    on_model = "--lib simulation -- --skip on_raft"
+    on_raft = builds.cargo_test("distributed_sql/raft_simulator", "sql", "--lib on_raft", seeds(100))
     return [
-        builds.cargo_test("distributed_sql/simulator", "sql", "--lib simulation", f"{seeds(1000)} COREWHEEL_SIM_GROUPS=16"),
+        dataclasses.replace(on_raft, needs=(*on_raft.needs, cluster)),
+        builds.cargo_test("distributed_sql/simulator", "sql", on_model, f"{seeds(1000)} COREWHEEL_SIM_GROUPS=16"),
         *(Job(f"distributed_sql/{name}", command, suites.sql_needs(server)) for name, command in commands.items()),
     ]
 

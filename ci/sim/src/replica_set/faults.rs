@@ -96,6 +96,21 @@ impl World {
         self.inject(fault, self.leader().unwrap_or(0));
     }
 
+    /// Injects a fault that costs a leader its office if it lasts.
+    pub(super) fn depose(&mut self, leader: usize) {
+        const DEPOSING: [Fault; 7] = [
+            Fault::Isolate,
+            Fault::Isolate,
+            Fault::BlockIncoming,
+            Fault::BlockOutgoing,
+            Fault::Crash,
+            Fault::Pause(Pause::Shard),
+            Fault::Command("REPLICASET TRANSFER-LEADER FORCE"),
+        ];
+        let fault = DEPOSING[self.rng.below(DEPOSING.len() as u64) as usize];
+        self.inject(fault, leader);
+    }
+
     fn inject(&mut self, fault: Fault, target: usize) {
         let count = self.nodes.len();
         let other = self.rng.below(count as u64) as usize;

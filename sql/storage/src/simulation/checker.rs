@@ -1,5 +1,10 @@
 //! Checks that a history is strictly serializable. Each key holds a list, to which a transaction
 //! appends its own number.
+//!
+//! A serializable writer may take its place before a commit that it has not seen. As in PostgreSQL,
+//! a reader at a lower level may then see that commit without the writer. So there must be two
+//! orders: one that explains all but those readers, and one that explains all but what
+//! serializable writers have missed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,10 +22,25 @@ pub(super) struct Record {
     pub(super) reads: Vec<(usize, Vec<usize>)>,
     pub(super) appends: Vec<usize>,
     pub(super) end: End,
+    pub(super) is_serializable: bool,
 }
 
 /// `lists` are the final values.
 pub(super) fn check(history: &[Record], lists: &[Vec<usize>]) -> Result<(), String> {
+    check_order(history, lists, |record| {
+        record.is_serializable || !record.appends.is_empty()
+    })?;
+    check_order(history, lists, |record| {
+        !record.is_serializable || record.appends.is_empty()
+    })
+}
+
+/// Only the transactions that `must_precede` selects are ordered before the writes they missed.
+fn check_order(
+    history: &[Record],
+    lists: &[Vec<usize>],
+    must_precede: impl Fn(&Record) -> bool,
+) -> Result<(), String> {
     let mut successors = BTreeMap::<usize, BTreeSet<usize>>::new();
     let mut order = |first: usize, second: usize| {
         successors
@@ -51,6 +71,7 @@ pub(super) fn check(history: &[Record], lists: &[Vec<usize>]) -> Result<(), Stri
                 .into_iter()
                 .for_each(|writer| order(*writer, number));
             rest.first()
+                .filter(|_| must_precede(record))
                 .into_iter()
                 .for_each(|writer| order(number, *writer));
         }

@@ -1,7 +1,7 @@
-//! The engine's SQL service behind a faulty network. Each store has a log of which a leader change
-//! keeps only a prefix.
+//! The stores behind a faulty network, on either [`Backend`].
 
-use crate::resp::{Decoder, Reply};
+use super::raft::{Ending, Raft};
+use crate::resp::{Args, Decoder, Reply};
 use bytes::Bytes;
 use sqlstore::SERVICE;
 use std::cell::RefCell;
@@ -56,6 +56,17 @@ pub(super) enum Bug {
     NoValidation,
 }
 
+/// What replicates the stores.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Backend {
+    /// The engine, in its [simulator](super::raft).
+    Raft,
+    /// Only the engine's SQL service, with a log of which a leader change keeps a prefix. It is far
+    /// cheaper, and can do what Raft never does: acknowledge without a quorum, or go back in time.
+    Model,
+}
+
+/// A store of [`Backend::Model`].
 struct Group {
     leader: Stores,
     quorum: Stores,
@@ -65,6 +76,7 @@ struct Group {
 }
 
 pub(super) struct Cluster {
+    raft: Option<Raft>,
     groups: BTreeMap<Bytes, Group>,
     started: Instant,
     bug: Option<Bug>,
@@ -85,8 +97,10 @@ pub(super) fn with<T>(work: impl FnOnce(&mut Cluster) -> T) -> T {
     CLUSTER.with_borrow_mut(|cluster| work(cluster.as_mut().expect("a simulation is running")))
 }
 
-pub(super) fn start(seed: u64, bug: Option<Bug>, is_periodic: bool) {
+pub(super) fn start(backend: Backend, seed: u64, bug: Option<Bug>, is_periodic: bool) {
+    let raft = (backend == Backend::Raft).then(|| Raft::start(seed, is_periodic, &super::stores()));
     CLUSTER.set(Some(Cluster {
+        raft,
         groups: Default::default(),
         started: Instant::now(),
         bug,
@@ -97,12 +111,14 @@ pub(super) fn start(seed: u64, bug: Option<Bug>, is_periodic: bool) {
         injected: Default::default(),
         requests: Default::default(),
     }));
-    tokio::spawn(async {
-        loop {
-            pause(&[2, 4, 30]).await;
-            with(Cluster::tick);
-        }
-    });
+    if backend == Backend::Model {
+        tokio::spawn(async {
+            loop {
+                pause(&[2, 4, 30]).await;
+                with(Cluster::tick);
+            }
+        });
+    }
 }
 
 pub(super) async fn pause(choices_ms: &[u64]) {
@@ -148,6 +164,10 @@ impl Group {
 }
 
 impl Cluster {
+    pub(super) fn raft(&mut self) -> &mut Raft {
+        self.raft.as_mut().expect("the backend is Raft")
+    }
+
     /// The decisions, prepared transactions and staged parts in all stores.
     pub(super) fn unfinished_rows(&self) -> usize {
         let stores = self.groups.values().flat_map(|group| group.leader.iter());
@@ -200,14 +220,24 @@ impl Cluster {
             return false;
         }
         let fault = self.rng.pick(&FAULTS);
-        let now = self.now();
-        let other = self.rng.below(self.groups.len());
         self.injected
             .extend(step.map(|step| (step, is_after, fault)));
+        match (fault, &mut self.raft) {
+            (Fault::ProcessCrash, _) => _ = self.crashed.insert(args[CLIENT].clone()),
+            (Fault::Disconnect, _) => return true,
+            (_, Some(raft)) => raft.inject(fault, &args[1]),
+            (_, None) => self.change_leader(fault, &args[1]),
+        }
+        false
+    }
+
+    fn change_leader(&mut self, fault: Fault, store: &Bytes) {
+        let now = self.now();
+        let other = self.rng.below(self.groups.len());
         let name = if fault == Fault::OtherFailover {
             self.groups.keys().nth(other).unwrap().clone()
         } else {
-            args[1].clone()
+            store.clone()
         };
         let unsynced = self.group(&name).unsynced.len();
         let retained = if fault == Fault::Move {
@@ -215,14 +245,7 @@ impl Cluster {
         } else {
             self.rng.below(unsynced + 1)
         };
-        match fault {
-            Fault::Failover | Fault::OtherFailover | Fault::Move => {
-                self.group(&name).change_leader(retained, now)
-            }
-            Fault::ProcessCrash => _ = self.crashed.insert(args[CLIENT].clone()),
-            Fault::Disconnect => return true,
-        }
-        false
+        self.group(&name).change_leader(retained, now);
     }
 
     fn execute(&mut self, args: &[Bytes], can_wait: bool) -> store::Result<Outcome> {
@@ -271,9 +294,7 @@ impl Cluster {
         } else {
             0
         };
-        if let Reply::Array(fields) = &mut reply {
-            self.break_result(&args, &mut fields[4]);
-        }
+        self.break_reply(&args, &mut reply);
         Some((reply, position))
     }
 
@@ -305,8 +326,11 @@ impl Cluster {
         }
     }
 
-    fn break_result(&mut self, args: &[Bytes], result: &mut Reply) {
-        match (self.bug, result) {
+    fn break_reply(&mut self, args: &[Bytes], reply: &mut Reply) {
+        let Reply::Array(fields) = reply else {
+            return;
+        };
+        match (self.bug, &mut fields[4]) {
             (Some(Bug::TimestampBeforePrepare), Reply::Integer(timestamp))
                 if args.iter().any(|arg| arg == "NEXT") =>
             {
@@ -342,38 +366,42 @@ fn convert(value: Value) -> Reply {
     }
 }
 
+pub(super) fn decode(bytes: &[u8]) -> Reply {
+    let mut decoder = Decoder::default();
+    decoder.input.extend_from_slice(bytes);
+    decoder.decode().unwrap().expect("it is complete")
+}
+
+pub(super) fn strings(array: Reply) -> Vec<Bytes> {
+    let items = array.list().unwrap().into_iter();
+    items.map(|item| item.bytes().unwrap()).collect()
+}
+
 /// Takes the place of a connection to the engine. `process` is the sender's client ID.
 pub(crate) async fn send(process: &str, request: &Bytes, is_sent: &mut bool) -> io::Result<Reply> {
     let is_alive = || with(|cluster| !cluster.crashed.contains(process.as_bytes()));
-    let mut decoder = Decoder::default();
-    decoder.input.extend_from_slice(request);
-    let args = Vec::from_iter(
-        decoder
-            .decode()?
-            .unwrap()
-            .list()
-            .unwrap()
-            .into_iter()
-            .map(|arg| arg.bytes().unwrap()),
-    );
+    let args = strings(decode(request));
     if is_alive() {
-        *is_sent = true;
         with(|cluster| *cluster.requests.entry(args[1].clone()).or_default() += 1);
         let is_cut_off = with(|cluster| cluster.inject_fault(&args, false));
-        let served = tokio::spawn(serve(args, is_cut_off));
-        let reply = if is_cut_off {
-            None
+        let served = tokio::spawn(serve(process.to_owned(), args, is_cut_off));
+        let ending = if is_cut_off {
+            Ending::Lost
         } else {
             served.await.unwrap()
         };
         if is_alive() {
-            return reply.ok_or_else(|| io::ErrorKind::ConnectionReset.into());
+            *is_sent = !matches!(ending, Ending::Unsent);
+            return match ending {
+                Ending::Reply(reply) => Ok(reply),
+                Ending::Lost | Ending::Unsent => Err(io::ErrorKind::ConnectionReset.into()),
+            };
         }
     }
     std::future::pending().await
 }
 
-async fn serve(args: Vec<Bytes>, is_cut_off: bool) -> Option<Reply> {
+async fn serve(process: String, args: Vec<Bytes>, is_cut_off: bool) -> Ending {
     let is_slow = is_cut_off || with(|cluster| cluster.has_faults && cluster.rng.below(150) == 0);
     pause(if is_slow {
         &[20, 100, 1500, 6000]
@@ -381,6 +409,31 @@ async fn serve(args: Vec<Bytes>, is_cut_off: bool) -> Option<Reply> {
         &[0, 0, 1, 3]
     })
     .await;
+    if with(|cluster| cluster.raft.is_some()) {
+        serve_on_raft(&process, args).await
+    } else {
+        let reply = serve_on_model(args).await;
+        reply.map_or(Ending::Lost, Ending::Reply)
+    }
+}
+
+async fn serve_on_raft(process: &str, mut args: Vec<Bytes>) -> Ending {
+    with(|cluster| cluster.break_request(&mut args));
+    let request = args.iter().fold(Args::default(), Args::arg).request();
+    let ending = with(|cluster| cluster.raft().send(process.as_bytes(), &args[1], &request));
+    // By then the request may be on its way, logged by some members, or committed.
+    pause(&[0, 1, 1, 2, 4]).await;
+    if with(|cluster| cluster.inject_fault(&args, true)) {
+        return Ending::Lost;
+    }
+    let mut ending = ending.await.expect("the cluster outlives its clients");
+    if let Ending::Reply(reply) = &mut ending {
+        with(|cluster| cluster.break_reply(&args, reply));
+    }
+    ending
+}
+
+async fn serve_on_model(args: Vec<Bytes>) -> Option<Reply> {
     let arrived = Instant::now();
     let term = with(|cluster| cluster.group(&args[1]).term);
     let is_leading = || with(|cluster| cluster.group(&args[1]).term == term).then_some(());

@@ -1,10 +1,10 @@
-//! Runs this crate's transactions on the engine's SQL service in simulated time, with faults at
-//! each step of a commit.
+//! Runs this crate's transactions in simulated time, with faults at each step of a commit.
 //!
-//! `COREWHEEL_SIM_SEEDS` sets the number of runs.
+//! `COREWHEEL_SIM_SEEDS` sets the number of runs, and `COREWHEEL_SIM_SEED` repeats one on Raft.
 
 mod checker;
 mod cluster;
+mod raft;
 mod scaling;
 
 pub(crate) use cluster::send;
@@ -15,8 +15,9 @@ use crate::{
 };
 use bytes::Bytes;
 use checker::{End, Record};
-use cluster::{Bug, FAULTS, STEPS, pause, with};
+use cluster::{Backend, Bug, FAULTS, STEPS, pause, with};
 use futures::future::{join, join_all};
+use raft::Totals;
 use sql_types::{Result, sqlstate};
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -24,9 +25,15 @@ use std::time::Duration;
 use tokio::runtime::{Builder, Handle};
 use tokio::time::{Instant, sleep, timeout};
 
+const DATABASE: &str = "db";
 const STORES: usize = 3;
 const KEYS: usize = 9;
 const TRANSACTIONS: usize = 150;
+/// On Raft, the last fault may outlast the workload by this much.
+const LONGEST_FAULT: Duration = Duration::from_secs(12);
+
+const NOT_SERIALIZABLE: &str = "no serial order fits";
+const NOT_ATOMIC: &str = "took effect";
 
 type History = Mutex<Vec<Record>>;
 
@@ -36,6 +43,12 @@ fn below(bound: usize) -> usize {
 
 fn table(key: usize, counter: u32) -> [u8; 4] {
     Place((key % STORES) as u16).storage(counter).to_be_bytes()
+}
+
+/// The names of the stores, from the home store on.
+fn stores() -> Vec<String> {
+    let others = (1..STORES as u16).map(|number| Place(number).store_name(DATABASE));
+    [DATABASE.to_owned()].into_iter().chain(others).collect()
 }
 
 fn key_of(key: usize) -> Bytes {
@@ -58,7 +71,7 @@ fn open(client: u64) -> Database {
     });
     Database::open(
         &config,
-        "db",
+        DATABASE,
         client,
         &Arc::new(crate::control::LATEST_LEVEL.into()),
         &Handle::current(),
@@ -66,6 +79,7 @@ fn open(client: u64) -> Database {
 }
 
 fn simulate<T>(
+    backend: Backend,
     seed: u64,
     bug: Option<Bug>,
     is_periodic: bool,
@@ -77,7 +91,7 @@ fn simulate<T>(
         .build()
         .unwrap()
         .block_on(async {
-            cluster::start(seed, bug, is_periodic);
+            cluster::start(backend, seed, bug, is_periodic);
             let database = open(1);
             let places = (1..STORES as u16).map(Place);
             let setup = database.begin(Isolation::ReadCommitted);
@@ -130,7 +144,7 @@ async fn read(
 }
 
 /// Below SERIALIZABLE, a transaction reads only what it locks, or only from one snapshot, so that
-/// it is serializable too.
+/// it has a place in the order of commits.
 async fn transact(
     database: &Database,
     catalog: u64,
@@ -145,6 +159,7 @@ async fn transact(
     ][below(3)];
     // A periodic log may lose a commit in one phase.
     let transaction = database.begin(isolation);
+    lock(history)[number].is_serializable = isolation == Isolation::Serializable;
     let first = below(KEYS);
     let writes = [0, 0, 1 + usize::from(is_periodic), 2, 3][below(5)];
     let reads = if writes == 0 || isolation == Isolation::Serializable {
@@ -199,6 +214,8 @@ async fn session(database: &Database, catalog: u64, history: &History, is_period
             Ok(()) => End::Committed(history.len()),
             Err(error) if error.code == sqlstate::TRANSACTION_RESOLUTION_UNKNOWN => End::Unknown,
             Err(error) if error.code.starts_with("40") => End::Aborted,
+            // A group had no leader for as long as a request waits for one.
+            Err(error) if error.code == sqlstate::CANNOT_CONNECT_NOW => End::Aborted,
             Err(error) => panic!("{error}"),
         };
     }
@@ -222,9 +239,9 @@ async fn node(node: u64, catalog: u64, history: &History, is_periodic: bool) {
 }
 
 /// Returns the number of acknowledged commits in several stores.
-fn run(seed: u64, bug: Option<Bug>) -> Result<usize, String> {
+fn run(backend: Backend, seed: u64, bug: Option<Bug>) -> Result<(usize, Totals), String> {
     let is_periodic = seed.is_multiple_of(3);
-    simulate(seed, bug, is_periodic, async |database| {
+    simulate(backend, seed, bug, is_periodic, async |database| {
         let catalog = database
             .begin(Isolation::ReadCommitted)
             .catalog_version()
@@ -238,9 +255,18 @@ fn run(seed: u64, bug: Option<Bug>) -> Result<usize, String> {
         let observer = open(2).begin(Isolation::ReadCommitted);
         let keys = Vec::from_iter((0..KEYS).map(key_of));
         observer.catalog_version().await.unwrap();
+        if backend == Backend::Raft {
+            sleep(LONGEST_FAULT).await;
+        }
         sleep(Duration::from_secs(25)).await;
         observer.start_statement();
-        let unfinished = with(|cluster| cluster.unfinished_rows());
+        let totals = with(|cluster| match backend {
+            Backend::Raft => cluster.raft().finish(),
+            Backend::Model => Totals {
+                unfinished_rows: cluster.unfinished_rows(),
+                ..Totals::default()
+            },
+        });
         let lists = Vec::from_iter(
             observer
                 .get(&keys, View::Statement)
@@ -252,25 +278,73 @@ fn run(seed: u64, bug: Option<Bug>) -> Result<usize, String> {
         let splits = open(3).find_splits().await.unwrap();
         let history = lock(&history);
         checker::check(&history, &lists)?;
-        assert_eq!(unfinished, 0, "seed {seed}");
+        assert_eq!(totals.unfinished_rows, 0, "seed {seed}");
         assert!(
             bug.is_some() || splits == (Vec::new(), true),
             "seed {seed}: {splits:?}"
         );
-        Ok(history
+        let commits = history
             .iter()
             .filter(|record| record.appends.len() > 1 && matches!(record.end, End::Committed(_)))
-            .count())
+            .count();
+        Ok((commits, totals))
     })
+}
+
+fn variable(name: &str) -> Option<u64> {
+    std::env::var(name).ok().map(|value| value.parse().unwrap())
+}
+
+#[test]
+fn histories_on_raft_are_strictly_serializable() {
+    let seeds = match variable("COREWHEEL_SIM_SEED") {
+        Some(seed) => seed..seed + 1,
+        None => 0..variable("COREWHEEL_SIM_SEEDS").unwrap_or(3),
+    };
+    let mut counts = [0; 4];
+    for seed in seeds.clone() {
+        let (commits, totals) = run(Backend::Raft, seed, None)
+            .unwrap_or_else(|violation| panic!("seed {seed}: {violation}"));
+        println!("seed {seed}: {commits} commits in several stores, {totals:?}");
+        let of_seed = [commits, totals.elections, totals.crashes, totals.moves];
+        counts = std::array::from_fn(|position| counts[position] + of_seed[position]);
+    }
+    let minimum = seeds.count() / 2;
+    assert!(counts.iter().all(|count| *count >= minimum), "{counts:?}");
+}
+
+#[test]
+fn breaking_a_rule_is_detected_on_raft() {
+    // The seed to start from only saves time.
+    for (bug, symptom, first_seed) in [
+        (Bug::TimestampBeforePrepare, NOT_SERIALIZABLE, 0),
+        (Bug::ResolvingDoesNotAbort, NOT_ATOMIC, 0),
+        (Bug::NoValidation, NOT_SERIALIZABLE, 0),
+    ] {
+        detect(Backend::Raft, bug, symptom, first_seed);
+    }
+}
+
+fn detect(backend: Backend, bug: Bug, symptom: &str, first_seed: u64) {
+    let has_symptom = |seed: &u64| {
+        run(backend, *seed, Some(bug)).is_err_and(|violation| violation.contains(symptom))
+    };
+    let seed = (first_seed..first_seed + 300)
+        .find(has_symptom)
+        .unwrap_or_else(|| panic!("no seed detects {bug:?}"));
+    println!("{bug:?} is detected by seed {seed}");
+    run(backend, seed, None).expect("the seed passes without the bug");
 }
 
 #[test]
 fn histories_are_strictly_serializable_under_every_fault() {
-    let seeds = std::env::var("COREWHEEL_SIM_SEEDS").map_or(40, |seeds| seeds.parse().unwrap());
+    let seeds = variable("COREWHEEL_SIM_SEEDS").unwrap_or(40);
     let mut commits = 0;
     let mut injected = BTreeSet::new();
     for seed in 0..seeds.max(40) {
-        commits += run(seed, None).unwrap_or_else(|violation| panic!("seed {seed}: {violation}"));
+        let (of_seed, _) = run(Backend::Model, seed, None)
+            .unwrap_or_else(|violation| panic!("seed {seed}: {violation}"));
+        commits += of_seed;
         with(|cluster| injected.append(&mut cluster.injected));
     }
     println!("{commits} commits in several stores");
@@ -284,26 +358,18 @@ fn histories_are_strictly_serializable_under_every_fault() {
 
 #[test]
 fn breaking_any_rule_is_detected() {
-    let not_serializable = "no serial order fits";
-    let not_atomic = "took effect";
     // The seed to start from only saves time.
     let bugs = [
-        (Bug::TimestampBeforePrepare, not_serializable, 0),
-        (Bug::ReadsIgnoreThePrimary, not_serializable, 42),
-        (Bug::ResolvingDoesNotAbort, not_atomic, 3),
-        (Bug::PrepareRegisters, not_atomic, 2),
-        (Bug::DecisionDeletedEarly, not_atomic, 1),
-        (Bug::NoQuorum, not_atomic, 0),
-        (Bug::NoValidation, not_serializable, 0),
+        (Bug::TimestampBeforePrepare, NOT_SERIALIZABLE, 0),
+        (Bug::ReadsIgnoreThePrimary, NOT_SERIALIZABLE, 44),
+        (Bug::ResolvingDoesNotAbort, NOT_ATOMIC, 13),
+        (Bug::PrepareRegisters, NOT_ATOMIC, 4),
+        (Bug::DecisionDeletedEarly, NOT_ATOMIC, 1),
+        (Bug::NoQuorum, NOT_ATOMIC, 0),
+        (Bug::NoValidation, NOT_SERIALIZABLE, 0),
     ];
     for (bug, symptom, first_seed) in bugs {
-        let has_symptom =
-            |seed: &u64| run(*seed, Some(bug)).is_err_and(|violation| violation.contains(symptom));
-        let seed = (first_seed..first_seed + 300)
-            .find(has_symptom)
-            .unwrap_or_else(|| panic!("no seed detects {bug:?}"));
-        println!("{bug:?} is detected by seed {seed}");
-        run(seed, None).expect("the seed passes without the bug");
+        detect(Backend::Model, bug, symptom, first_seed);
     }
 }
 
@@ -311,7 +377,7 @@ fn breaking_any_rule_is_detected() {
 fn commits_in_progress_and_failovers_are_not_taken_for_splits() {
     for seed in 0..6 {
         let is_periodic = seed % 2 == 0;
-        simulate(seed, None, is_periodic, async |database| {
+        simulate(Backend::Model, seed, None, is_periodic, async |database| {
             let catalog = database
                 .begin(Isolation::ReadCommitted)
                 .catalog_version()
@@ -340,7 +406,7 @@ fn commits_in_progress_and_failovers_are_not_taken_for_splits() {
 fn a_store_that_loses_commits_is_reported_until_they_are_written_off() {
     // Store 2 is the primary.
     for lost in [1, 2] {
-        simulate(1, None, false, async |database| {
+        simulate(Backend::Model, 1, None, false, async |database| {
             let commit_in_both = async || {
                 let writer = database.begin(Isolation::ReadCommitted);
                 [1, 2]
@@ -349,7 +415,7 @@ fn a_store_that_loses_commits_is_reported_until_they_are_written_off() {
                 writer.commit().await.unwrap();
                 pause(&[1000]).await;
             };
-            let store = Bytes::from(Place(lost).store_name("db"));
+            let store = Bytes::from(Place(lost).store_name(DATABASE));
             commit_in_both().await;
             let backup = with(|cluster| cluster.back_up(&store));
             commit_in_both().await;
@@ -372,7 +438,7 @@ fn a_store_that_loses_commits_is_reported_until_they_are_written_off() {
 
 #[test]
 fn a_deadlock_across_stores_fails_only_the_younger_transaction() {
-    simulate(1, None, false, async |database| {
+    simulate(Backend::Model, 1, None, false, async |database| {
         let cross = async |transaction: Transaction, keys: [usize; 2]| {
             for key in keys {
                 transaction
@@ -395,7 +461,7 @@ fn a_deadlock_across_stores_fails_only_the_younger_transaction() {
 
 #[test]
 fn an_old_snapshot_can_read_a_store_for_the_first_time() {
-    simulate(1, None, false, async |database| {
+    simulate(Backend::Model, 1, None, false, async |database| {
         let reader = open(1 << 32).begin(Isolation::RepeatableRead);
         reader.catalog_version().await.unwrap();
         for value in 0..30 {

@@ -3,7 +3,7 @@
 //!
 //! `COREWHEEL_SIM_GROUPS` lists the sizes.
 
-use super::cluster::with;
+use super::cluster::{Backend, with};
 use super::{below, open, simulate};
 use crate::{
     Database, Isolation, KeyRange, LockMode, LockWait, Place, ScanOptions, Transaction, View,
@@ -126,7 +126,7 @@ async fn session(database: &Database, warehouse: usize, groups: usize) -> Result
 
 /// Per transaction, including leases and sweeps.
 fn requests(groups: usize) -> f64 {
-    simulate(1, None, false, async |first| {
+    simulate(Backend::Model, 1, None, false, async |first| {
         let setup = first.begin(Isolation::ReadCommitted);
         join_all((0..groups).map(|group| first.add_place(Place::other(group as u8))))
             .await

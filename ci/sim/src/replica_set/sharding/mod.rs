@@ -8,6 +8,7 @@ mod identity;
 mod recovery;
 pub(super) mod regions;
 mod scaling;
+mod sql;
 pub(super) mod workload;
 
 #[doc(hidden)]
@@ -15,6 +16,8 @@ pub use identity::{Incident, run_incident};
 pub use recovery::{run_clock_reset, run_replacement};
 pub use regions::run_regions;
 pub use scaling::{Cost, measure_cost};
+#[doc(hidden)]
+pub use sql::serve_sql;
 
 use super::clients::{Mix, Session};
 use super::fills::{self, Coverage};
