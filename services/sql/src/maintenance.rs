@@ -105,7 +105,7 @@ fn drop_revision(ctx: &mut Context<'_>, row_key: &[u8]) -> Result<Revision> {
     if let Some(revision) = state(ctx).leases.drops.get(row_key) {
         return Ok(*revision);
     }
-    // The drop itself need not have made a revision that tells the snapshots apart.
+    // The drop itself need not have made a revision that separates the snapshots.
     ctx.put(SCRATCH, b"", 0)?;
     ctx.delete(SCRATCH);
     let revision = ctx.revision();
@@ -121,7 +121,7 @@ fn discard_slice(ctx: &mut Context<'_>, row_key: &[u8], end: &[u8]) -> Result<()
     let start = &row_key[DROPPED.len()..];
     let mut slice_end = ctx.end_of_slice(start, end);
     let rest_key = [DROPPED, &slice_end].concat();
-    // The rest starts exactly at a leaf, so that the next slice does not read the preceding table's.
+    // The rest starts at a leaf, so that the next slice does not read the preceding table's.
     if *slice_end < *end {
         match ctx.row(&rest_key) {
             None => {

@@ -1,4 +1,4 @@
-//! Runs of batches in the temporary file of a query whose sorts, joins or groups exceed their memory.
+//! Runs of batches in the temporary file of a query whose operators exceed their memory.
 
 use std::io::Cursor;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! The keys of a request that locks many at once. A bulk load in key order then needs one search for
-//! conflicts for each batch.
+//! The keys of a request that locks many at once. A bulk load in key order then needs one search
+//! for conflicts for each batch.
 
 use crate::layout::take_packed;
 use store::limits::KEY_BYTES_MAX;

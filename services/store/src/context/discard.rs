@@ -1,4 +1,4 @@
-//! Removes ranges that nobody will read again, without reading them from the disk.
+//! Removes ranges that will never be read again, without reading them from the disk.
 //!
 //! A rollback does not undo these operations, so a handler must not fail after one.
 

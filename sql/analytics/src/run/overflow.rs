@@ -2,8 +2,8 @@
 //!
 //! Once its hash table is full, an operator continues only the groups that it has. The rows of all
 //! others are split by their keys into runs of the temporary file, and each run is then grouped in
-//! the same way. No group is divided, so an aggregate needs no mergeable state, and gets its rows in
-//! their order.
+//! the same way. No group is divided, so an aggregate needs no mergeable state, and gets its rows
+//! in their order.
 
 use std::ops::Range;
 

@@ -3,7 +3,7 @@
 //! | Type | What it is |
 //! | --- | --- |
 //! | `SpillFile` | An unnamed, encrypted file of blocks. Queries spill to one too |
-//! | [`Segment`](segment::Segment) | Immutable sorted writes of one table, with an index in memory |
+//! | `Segment` | Immutable sorted writes of one table, with an index in memory |
 //! | [`Run`] | Segments of one table in ascending order |
 //! | [`Layer`] | Writes in memory, above the runs that earlier ones have become |
 //! | [`Merge`] | The newest write of each key, from any number of those |

@@ -5,7 +5,7 @@
 //! parent row does. Checks read the newest committed data, and the locks described in
 //! [`super::writer`] keep their results true until commit.
 //!
-//! A large statement spills those values in batches, which are enforced in the order of its changes.
+//! A large statement spills those values in batches, and enforces those in their order.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
