@@ -195,7 +195,9 @@ def sql(server: Job) -> list[Job]:
         Job(f"sql/en_us_{name}", f"SQL_LOCALE=en_US.UTF-8 python3 ci/sql/{name}.py --quick", suites.sql_needs(server))
         for name in ("scalars", "queries", "analytics", "views", "dump", "tables", "indexes", "inventory_functions")
     ]
-    return [*suites.scripts("sql", suites.sql_needs(server)), *in_locale, applications, servers]
+    bulk_flags = "--rows 1000000 --maxmemory 128mb --disk-limit 4gb --sql-query-memory-mb 64 --sql-mib-max 200"
+    bulk = Job("sql/bulk", f"python3 ci/perf/sql_bulk.py {bulk_flags}", suites.sql_needs(server))
+    return [*suites.scripts("sql", suites.sql_needs(server)), *in_locale, bulk, applications, servers]
 
 
 def distributed_sql(server: Job) -> list[Job]:
