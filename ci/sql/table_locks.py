@@ -1,0 +1,171 @@
+"""Which statements wait for each other's table locks, and which DDL lets writers continue."""
+
+import contextlib
+import unittest
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any
+
+from judge.polling import wait_for
+from judge.sql import Connection, Endpoint, Postgres, SqlServer, outcome
+from judge.suite import run_classes
+
+MODES = [
+    "ACCESS SHARE",
+    "ROW SHARE",
+    "ROW EXCLUSIVE",
+    "SHARE UPDATE EXCLUSIVE",
+    "SHARE",
+    "SHARE ROW EXCLUSIVE",
+    "EXCLUSIVE",
+    "ACCESS EXCLUSIVE",
+]
+SETUP = """CREATE TABLE parent (k int PRIMARY KEY); INSERT INTO parent VALUES (1), (2);
+    CREATE TABLE t (k int PRIMARY KEY, p int, v int); INSERT INTO t VALUES (1, 1, 1), (2, 2, 2);
+    ALTER TABLE t ADD CONSTRAINT positive CHECK (v > 0) NOT VALID;
+    ALTER TABLE t ADD CONSTRAINT has_parent FOREIGN KEY (p) REFERENCES parent NOT VALID;
+    CREATE FUNCTION keep() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NEW; END'"""
+TRIGGER = "CREATE TRIGGER keep BEFORE INSERT ON t FOR EACH ROW EXECUTE FUNCTION keep()"
+HARMLESS = [
+    "COMMENT ON TABLE t IS 'a'",
+    "COMMENT ON COLUMN t.v IS 'b'",
+    "COMMENT ON CONSTRAINT positive ON t IS 'c'",
+    "GRANT SELECT ON t TO PUBLIC",
+    "GRANT UPDATE (v) ON t TO PUBLIC",
+    "ALTER TABLE t VALIDATE CONSTRAINT positive",
+    "ALTER TABLE t VALIDATE CONSTRAINT has_parent",
+]
+STATEMENTS = [
+    *(f"LOCK t IN {mode} MODE" for mode in MODES),
+    "SELECT * FROM t FOR UPDATE",
+    "SELECT * FROM t WHERE k = 1 FOR KEY SHARE",
+    "INSERT INTO t VALUES (3, 1, 3)",
+    "UPDATE t SET v = 5 WHERE k = 1",
+    "SELECT * FROM t FOR UPDATE; DELETE FROM t",
+    "COMMENT ON TABLE t IS 'a'",
+    "ALTER TABLE t VALIDATE CONSTRAINT positive",
+    "ALTER TABLE t VALIDATE CONSTRAINT has_parent",
+    "ALTER TABLE t ADD FOREIGN KEY (v) REFERENCES parent",
+    "ALTER TABLE t DISABLE TRIGGER USER",
+    TRIGGER,
+    "ALTER TABLE t ADD w int",
+    "TRUNCATE t",
+]
+# An expression with which a session waits for advisory lock 1, if it has asked to.
+PAUSE = """CREATE FUNCTION pause(v int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$ BEGIN
+    IF current_setting('application_name') = 'paused' THEN PERFORM pg_advisory_xact_lock_shared(1); END IF; RETURN v; END $$"""
+IMPATIENT = "-c lock_timeout=2s"
+
+
+class Sessions(unittest.TestCase):
+    maxDiff = None
+
+    def connect(self, endpoint: Endpoint, **options: Any) -> Connection:
+        return self.enterContext(contextlib.closing(endpoint.connect(prepare_threshold=None, **options)))
+
+
+class Conflicts(Sessions):
+    def conflicts(self, endpoint: Endpoint) -> dict[str, str]:
+        """For each statement, the modes in which another session then cannot lock `t` and `parent`."""
+        holder, other = self.connect(endpoint), self.connect(endpoint)
+        holder.execute(SETUP)
+        found = {}
+        for statement in STATEMENTS:
+            holder.execute(f"BEGIN; {statement}")
+            found[statement] = ""
+            for table in ("t", "parent"):
+                for mode in MODES:
+                    found[statement] += "x" if outcome(other, f"BEGIN; LOCK {table} IN {mode} MODE NOWAIT") == "55P03" else "."
+                    other.execute("ROLLBACK")
+            holder.execute("ROLLBACK")
+        return found
+
+    def test_statements_conflict_with_the_modes_that_they_do_in_postgresql(self) -> None:
+        with SqlServer() as ours, Postgres() as reference:
+            self.assertEqual(self.conflicts(ours), self.conflicts(reference))
+
+
+class Writers(Sessions):
+    def setUp(self) -> None:
+        self.server = self.enterContext(SqlServer())
+        self.db = self.connect(self.server, options=IMPATIENT)
+        self.other = self.connect(self.server, options=IMPATIENT)
+        self.db.execute(f"{SETUP}; {PAUSE}")
+
+    def blocked(self) -> int:
+        with self.server.engine.client() as client:
+            return int(client.call("INFO", "clients").split(b"blocked_clients:")[1].split()[0])
+
+    @contextlib.contextmanager
+    def paused(self, statement: str) -> Iterator[list[Any]]:
+        """Holds a statement at its first call of `pause`. Afterwards the list has its outcome."""
+        session = self.connect(self.server, application_name="paused")
+        result: list[Any] = []
+        self.other.execute("SELECT pg_advisory_lock(1)")
+        with ThreadPoolExecutor(1) as pool:
+            running = pool.submit(outcome, session, statement)
+            try:
+                wait_for("the statement to pause", lambda: running.done() or self.blocked() == 1)
+                self.assertFalse(running.done() and running.result())
+                yield result
+            finally:
+                self.other.execute("SELECT pg_advisory_unlock(1)")
+            result.append(running.result())
+
+    def test_harmless_ddl_neither_waits_for_writers_nor_blocks_them(self) -> None:
+        for key, statement in enumerate(HARMLESS, 10):
+            with self.subTest(statement):
+                self.other.execute(f"BEGIN; INSERT INTO t VALUES ({key}, 1, 1)")
+                self.db.execute(f"BEGIN; {statement}")
+                self.other.execute(f"COMMIT; INSERT INTO parent VALUES ({key}); UPDATE t SET p = {key} WHERE k = {key}")
+                self.db.execute("COMMIT")
+        self.assertEqual(outcome(self.db, "SELECT count(*) FROM pg_constraint WHERE NOT convalidated"), [(0,)])
+
+    def test_validation_ignores_a_family_that_is_deleted_meanwhile_but_finds_an_orphan(self) -> None:
+        self.db.execute("BEGIN ISOLATION LEVEL READ COMMITTED; ALTER TABLE t DROP CONSTRAINT has_parent; INSERT INTO t VALUES (3, 9, 3)")
+        self.db.execute("ALTER TABLE t ADD CONSTRAINT has_parent FOREIGN KEY (p) REFERENCES parent NOT VALID; COMMIT")
+        self.assertEqual(outcome(self.db, "ALTER TABLE t VALIDATE CONSTRAINT has_parent"), "23503")
+        self.db.execute("DELETE FROM t WHERE k = 3; ALTER TABLE t ADD CONSTRAINT slow CHECK (pause(v) > 0) NOT VALID")
+        with self.paused("ALTER TABLE t VALIDATE CONSTRAINT slow, VALIDATE CONSTRAINT has_parent") as result:
+            self.db.execute("DELETE FROM t WHERE k = 2; DELETE FROM parent WHERE k = 2")
+        self.assertEqual(result, ["ALTER TABLE"])
+
+    def test_writes_during_a_split_reach_the_new_partitions(self) -> None:
+        for key in ("PRIMARY KEY", ""):
+            with self.subTest(key):
+                self.db.execute(f"""DROP TABLE IF EXISTS s; CREATE TABLE s (k int {key}, v int) PARTITION BY RANGE (k);
+                    CREATE TABLE low PARTITION OF s FOR VALUES FROM (0) TO (1000); CREATE UNIQUE INDEX ON low (v);
+                    CREATE INDEX ON s (pause(v)); INSERT INTO s SELECT n, n FROM generate_series(1, 900, 3) n""")
+                with self.paused("CREATE TABLE high PARTITION OF s FOR VALUES FROM (500) TO (1000) WITH (split)") as result:
+                    self.db.execute("""INSERT INTO s VALUES (2, 2), (998, 998); DELETE FROM s WHERE k % 5 = 0;
+                        UPDATE s SET k = 999 WHERE k = 1;
+                        UPDATE s SET v = -v WHERE k IN (4, 7); UPDATE s SET v = 11 + v WHERE k IN (4, 7)""")
+                    expected = outcome(self.db, "SELECT k >= 500, k, v FROM s ORDER BY v")
+                self.assertEqual(result, ["CREATE TABLE"])
+                self.db.execute("SET enable_seqscan = off")
+                for condition in ("true", "pause(v) > -1000"):
+                    rows = f"SELECT tableoid = 'high'::regclass, k, v FROM s WHERE {condition} ORDER BY v"
+                    self.assertEqual(outcome(self.db, rows), expected)
+                self.assertEqual([outcome(self.db, f"INSERT INTO s VALUES (3, {value})") for value in (7, 10)], ["23505", "INSERT 0 1"])
+
+    def test_the_copy_of_a_split_that_is_rolled_back_is_deleted_later(self) -> None:
+        def used_bytes() -> int:
+            with self.server.engine.client() as client:
+                return int(client.call("INFO", "memory").split(b"used_memory:")[1].split()[0])
+
+        self.db.execute("""CREATE TABLE s (k int PRIMARY KEY, v text) PARTITION BY RANGE (k);
+            CREATE TABLE low PARTITION OF s FOR VALUES FROM (0) TO (9000);
+            INSERT INTO s SELECT n, repeat(md5(n::text), 30) FROM generate_series(1, 4000) n""")
+        self.db.execute("BEGIN; CREATE TABLE high PARTITION OF s FOR VALUES FROM (2000) TO (9000) WITH (split)")
+        self.assertEqual(outcome(self.db, "SELECT count(*) FROM high"), [(2001,)])
+        self.other.execute("DROP TABLE t")
+        self.assertEqual(outcome(self.db, "SELECT count(*) FROM high"), [(2001,)])
+        self.db.execute("ROLLBACK")
+        with_copy = used_bytes()
+        self.other.execute("DROP TABLE parent")
+        wait_for("the copy to be deleted", lambda: used_bytes() < with_copy - 3_000_000)
+        self.assertEqual(outcome(self.db, "SELECT count(*) FROM low"), [(4000,)])
+
+
+if __name__ == "__main__":
+    run_classes()
