@@ -1,7 +1,7 @@
 //! Lets a read in a distributed database see a large commit whose parts are not all applied.
 //!
 //! Such a commit has its timestamp, so a later snapshot must see all of it. The read takes the
-//! missing writes from the staged parts. An unlogged [`PartIndex`] tells which parts have a key.
+//! missing writes from the staged parts. An unlogged [`PartIndex`] shows which parts have a key.
 //! Without one, as after a leader change, the read waits for the commit instead.
 
 use crate::layout::{TransactionId, key_after, unpack};
@@ -165,7 +165,7 @@ pub(crate) fn read_range(
     range: &KeyRange,
     is_reverse: bool,
 ) -> Result<Option<(Window, Writes)>> {
-    // Whoever reads the newest version is about to write, and waits for the commit's locks anyway.
+    // A reader of the newest version is about to write, and waits for the commit's locks anyway.
     let can_overlay = |pending: &Pending| view == View::Snapshot && pending.parts.is_some();
     request.check_pending(ctx, view, |pending| {
         !can_overlay(pending) && pending.writes_within(range)
@@ -203,7 +203,7 @@ pub(crate) fn read_range(
     }
     // A later run may have narrowed the window further.
     writes.retain(|key, _| window.range.contains(key));
-    // No revision tells whether the commit is durable.
+    // No revision shows whether the commit is durable.
     request.awaits_wal |= !writes.is_empty();
     Ok(Some((window, writes)))
 }

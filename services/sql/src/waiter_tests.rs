@@ -44,7 +44,7 @@ fn a_stronger_mode_does_not_stand_for_one_with_other_conflicts() {
 }
 
 #[test]
-fn unrelated_commits_and_releases_wake_nobody() {
+fn unrelated_commits_and_releases_wake_no_request() {
     let mut db = Database::new();
     db.lock(1, "UPDATE WAIT a");
     queue(&mut db, 10..30);

@@ -18,7 +18,7 @@ pub struct Signal(pub u128);
 /// The signals of one store.
 #[derive(Default)]
 pub(crate) struct Signals {
-    /// Those for which somebody has waited since they were last raised.
+    /// Those for which a command has waited since they were last raised.
     awaited: BTreeSet<Signal>,
     /// The last ones raised, in order.
     raised: VecDeque<Signal>,

@@ -50,7 +50,7 @@ pub(crate) const BATCH_KEYS_MAX: usize = 512;
 const PIPELINED_KEYS_MAX: usize = 64;
 const STALE_CATALOG: &str = "could not serialize access due to a concurrent schema change";
 
-/// Tells whether a table, given by its descriptor's key, can be used as the snapshot defines it.
+/// Whether a table, given by its descriptor's key, can be used as the snapshot defines it.
 type GuardCheck = Arc<dyn Fn(Bytes) -> BoxFuture<'static, Result<bool>> + Send + Sync>;
 
 /// An isolation level.
