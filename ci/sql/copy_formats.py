@@ -268,7 +268,7 @@ class CopyFormats(unittest.TestCase):
             self.assertEqual(load(self.ours, "t", "format parquet", file), code, size)
         self.assertEqual(load(self.ours, "t", "format parquet", b"PAR1" + bytes(33 << 20)), "53200")
         self.assertEqual(load(self.ours, "t", "format parquet", to_file(pa.table({"v": ["x"]}), compression="brotli")), "0A000")
-        self.assertEqual(load(self.ours, "t", "format jsonl", b" " * (17 << 20)), "54000")
+        self.assertEqual(load(self.ours, "t", "format jsonl", b" " * (33 << 20)), "53200")
         large = pq.ParquetFile(
             io.BytesIO(unload(self.ours, "(select repeat('x', 100000) || g from generate_series(1, 500) g)", "format parquet"))
         )

@@ -194,7 +194,7 @@ class Protocol(unittest.TestCase):
             connection.commit()
             with connection.cursor("named") as cursor:
                 self.assertEqual([len(value) for (value,) in cursor.execute("SELECT v FROM p ORDER BY k")], [1_900_000] * 2 + [0] * 48)
-            self.assertEqual(outcome(connection, "UPDATE p SET v = v || v"), "54000")
+            self.assertEqual(outcome(connection, "UPDATE p SET v = repeat(v, 200)"), "54000")
 
     def test_cancel_and_disconnect(self) -> None:
         with self.server.connect() as holder, self.server.connect() as waiter, ThreadPoolExecutor() as pool:

@@ -11,7 +11,7 @@ use crate::expr::performs_io;
 use crate::internal::{Comparison, Expr, ExprKind, Query, Subquery, SubqueryCache};
 
 /// The most memory that the operands of one array, row or function may take together.
-const MAX_OPERAND_BYTES: usize = 256 << 20;
+const MAX_OPERAND_BYTES: usize = 512 << 20;
 /// A larger function result is not stored in a plan, where no memory limit would count it.
 const MAX_FOLDED_BYTES: usize = 256 << 10;
 

@@ -15,7 +15,8 @@ use sql_planner::OutputColumn;
 use sql_types::{Error, Result, Type, sqlstate};
 use std::collections::{BTreeMap, BTreeSet};
 
-const ROW_BYTES_MAX: usize = 16 << 20;
+/// A row must also fit the statement's memory.
+const ROW_BYTES_MAX: usize = 1 << 30;
 const BINARY_SIGNATURE: &[u8] = b"PGCOPY\n\xff\r\n\0";
 const BINARY_TRAILER: &[u8] = b"\xff\xff";
 const END_MARKER: &[u8] = b"\\.";

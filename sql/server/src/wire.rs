@@ -10,7 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
-pub(crate) const MESSAGE_BYTES_MAX: usize = 256 << 20;
+/// As in PostgreSQL. A message must also fit the statement's memory.
+pub(crate) const MESSAGE_BYTES_MAX: usize = 1 << 30;
 /// Output is sent early beyond this size.
 const FLUSH_BYTES: usize = 64 * 1024;
 const READ_BYTES: usize = 8 * 1024;

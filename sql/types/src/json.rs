@@ -9,7 +9,7 @@ use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
 use crate::error::{ensure, error};
-use crate::limits::{check_depth, check_size};
+use crate::limits::{check_depth, check_document_size};
 use crate::{Numeric, Result};
 
 /// A `jsonb` value.
@@ -131,7 +131,7 @@ impl Json {
             Shallow::Token(number) => Json::Number(Numeric::parse(number)?),
         };
         *size += json.node_size();
-        check_size(*size).map(|()| json)
+        check_document_size(*size).map(|()| json)
     }
 
     /// Builds an object. The last of several members with one key wins.

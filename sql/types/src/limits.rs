@@ -3,20 +3,39 @@
 
 use crate::Result;
 use crate::error::ensure;
+use crate::internal::Datum;
 
-/// Bytes of memory in one computed value.
+/// Bytes of memory in one computed value, or in what a function needs to compute it.
 pub const MAX_VALUE_BYTES: usize = 64 << 20;
+/// The same for a string, `bytea` or JSON document, and for the state of an aggregate.
+const MAX_DOCUMENT_BYTES: usize = 320 << 20;
 /// Nesting of JSON containers and records.
 const MAX_DEPTH: usize = 128;
 /// Bytes in a `name`; longer ones are truncated.
 const MAX_NAME_BYTES: usize = 63;
 
 pub(crate) fn check_size(bytes: usize) -> Result<()> {
+    check_limit(bytes, MAX_VALUE_BYTES)
+}
+
+pub(crate) fn check_document_size(bytes: usize) -> Result<()> {
+    check_limit(bytes, MAX_DOCUMENT_BYTES)
+}
+
+/// Applies the limit for the value's kind to its memory size.
+pub(crate) fn check_result_size(value: &Datum, bytes: usize) -> Result<()> {
+    match value {
+        Datum::Text(_) | Datum::Bytea(_) | Datum::Jsonb(_) => check_document_size(bytes),
+        _ => check_size(bytes),
+    }
+}
+
+fn check_limit(bytes: usize, bytes_max: usize) -> Result<()> {
     ensure!(
-        bytes <= MAX_VALUE_BYTES,
+        bytes <= bytes_max,
         PROGRAM_LIMIT_EXCEEDED,
         "value exceeds the size limit of {} MiB",
-        MAX_VALUE_BYTES >> 20
+        bytes_max >> 20
     );
     Ok(())
 }

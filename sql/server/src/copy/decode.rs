@@ -8,6 +8,7 @@ use std::sync::Arc;
 use bytes::{Buf, BytesMut};
 use memchr::{memchr2, memchr3};
 use sql_executor::internal::{Context, Row};
+use sql_types::Budget;
 use sql_types::internal::{Datum, Env, Error, Result, Type, sqlstate, utf8};
 
 use super::jsonl::Members;
@@ -16,6 +17,9 @@ use super::{
     ROW_BYTES_MAX, parquet,
 };
 use crate::wire::Body;
+
+/// A buffer that one long row has grown beyond this is freed after that row.
+const RETAINED_BYTES_MAX: usize = 16 << 20;
 
 type Field<'a> = Option<Cow<'a, str>>;
 
@@ -26,6 +30,8 @@ pub(crate) struct Decoder {
     members: Members,
     parquet: Option<parquet::Reader>,
     input: BytesMut,
+    /// Covers an incomplete row in the input.
+    budget: Budget,
     /// Where the next row starts in the input.
     start: usize,
     /// Progress of the search for the end of the line.
@@ -51,6 +57,7 @@ impl Decoder {
                 .then(|| parquet::Reader::new(&layout, env.clone(), env.memory())),
             expects_header: layout.format == Format::Binary || layout.header != Header::Absent,
             layout,
+            budget: env.memory().budget(),
             env,
             input: BytesMut::new(),
             start: 0,
@@ -85,8 +92,16 @@ impl Decoder {
                 sqlstate::PROGRAM_LIMIT_EXCEEDED,
                 format!("a COPY row exceeds {ROW_BYTES_MAX} bytes"),
             ),
+            Ok(None) => match self.charge_input() {
+                Ok(()) => return Ok(None),
+                Err(error) => error,
+            },
             Ok(row) => {
-                self.line += u64::from(row.is_some());
+                self.line += 1;
+                if self.budget.bytes() > RETAINED_BYTES_MAX {
+                    self.input = BytesMut::from(&self.input[std::mem::take(&mut self.start)..]);
+                    self.budget.clear();
+                }
                 return Ok(row);
             }
             Err(error) => error,
@@ -101,6 +116,12 @@ impl Decoder {
             "line"
         };
         Err(error.with_context(format!("COPY {}, {unit} {}{column}", self.table, self.line)))
+    }
+
+    fn charge_input(&mut self) -> Result<()> {
+        let pending = self.input.len() - self.start;
+        self.budget
+            .charge_bytes(pending.saturating_sub(self.budget.bytes()))
     }
 
     fn binary_row(&mut self, is_done: bool) -> Result<Option<Row>> {

@@ -10,7 +10,7 @@ use super::{Call, Function, json_build};
 use crate::cast::fit_float;
 use crate::error::ensure;
 use crate::internal::{Datum, DefaultEnv, Env, Numeric, Result, Type, cast};
-use crate::limits::check_size;
+use crate::limits::check_document_size;
 
 /// Adds the arguments of a row to a state.
 pub(super) type Step = fn(&Call, &mut Vec<Datum>) -> Result<()>;
@@ -227,7 +227,7 @@ impl Accumulator {
         }
         self.bytes += partial.memory_size();
         self.partials.push(partial);
-        check_size(self.bytes)
+        check_document_size(self.bytes)
     }
 
     /// The result for the rows so far.

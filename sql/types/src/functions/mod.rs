@@ -65,7 +65,7 @@ pub use resolve::{
 pub(crate) use unicode::without_accents;
 
 use crate::internal::{Datum, Env, Error, Interval, Json, Numeric, Result, Type, TypeArena};
-use crate::limits::check_size;
+use crate::limits::check_result_size;
 
 /// A call on larger values takes longer than checking for an interrupt.
 const LARGE_VALUE_BYTES: usize = 256;
@@ -281,7 +281,7 @@ impl Function {
                 if bytes > LARGE_VALUE_BYTES || args.iter().any(is_large) {
                     env.check_interrupt()?;
                 }
-                check_size(bytes).map(|()| result)
+                check_result_size(&result, bytes).map(|()| result)
             }
             _ => Err(self.misused()),
         }

@@ -12,7 +12,7 @@ use super::registry::Registry;
 use crate::cast::fit_integer;
 use crate::error::{ensure, error};
 use crate::internal::{Result, Type, quote_ident, quote_literal, utf8};
-use crate::limits::check_size;
+use crate::limits::check_document_size;
 use crate::text::{decode_hex, escape_byte, unescape_bytes};
 
 /// Base64 output has a line break after every 76 characters, which encode this many bytes.
@@ -339,14 +339,14 @@ pub(super) fn join(parts: impl IntoIterator<Item: AsRef<str>>, separator: &str) 
     let mut out = String::new();
     for (index, part) in parts.into_iter().enumerate() {
         out.extend([if index > 0 { separator } else { "" }, part.as_ref()]);
-        check_size(out.len())?;
+        check_document_size(out.len())?;
     }
     Ok(out)
 }
 
 pub(super) fn repeat(text: &str, count: i64) -> Result<String> {
     let count = count.max(0) as usize;
-    check_size(text.len().saturating_mul(count)).map(|()| text.repeat(count))
+    check_document_size(text.len().saturating_mul(count)).map(|()| text.repeat(count))
 }
 
 fn trimmed(c: &Call) -> impl Fn(char) -> bool {

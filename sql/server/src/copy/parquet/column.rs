@@ -11,7 +11,9 @@ use sql_types::internal::{Datum, Env, Error, Interval, Result, Type, cast, utf8}
 use super::pages::{PageMemory, Pages};
 use super::schema::{Meaning, Source};
 use super::{DAY_MICROS, EPOCH_DAYS, damaged, too_large};
-use crate::copy::ROW_BYTES_MAX;
+
+/// The values of one row, after decoding.
+const ROW_BYTES_MAX: usize = 16 << 20;
 
 /// The Julian day of 1970-01-01.
 const JULIAN_EPOCH: i128 = 2_440_588;
