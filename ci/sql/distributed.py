@@ -19,6 +19,7 @@ from judge.polling import wait_for
 from judge.program import COREWHEEL
 from judge.sharded import ShardedCluster
 from judge.sql import Connection, Endpoint, SqlServer, outcome, partitioned, sql_process
+from judge.sql_data import noise
 from judge.suite import run_classes
 from judge.tpcc import Workload
 from sql.failover import Bank
@@ -86,10 +87,10 @@ class OneServer(unittest.TestCase):
         self.assertEqual(outcome(self.db, "SET corewheel.stores = 257;" + partitioned("CREATE TABLE w (k int)", 4)), "22023")
 
     def test_attaching_moves_only_a_small_table(self) -> None:
-        self.db.execute("CREATE TABLE p (k int, v text) PARTITION BY LIST (k)")
+        self.db.execute("CREATE TABLE p (k int, v bytea) PARTITION BY LIST (k)")
         # Only a commit outside the home store asks for a timestamp.
         for mib, expected in ((7, {"clock", "commit"}), (9, {"commit"})):
-            self.db.execute(f"CREATE TABLE p{mib} AS SELECT {mib} AS k, repeat('x', 1 << 20) AS v FROM generate_series(1, {mib})")
+            self.db.execute(f"CREATE TABLE p{mib} AS SELECT {mib} AS k, {noise(1 << 20)} AS v FROM generate_series(1, {mib})")
             self.db.execute(f"ALTER TABLE p ATTACH PARTITION p{mib} FOR VALUES IN ({mib})")
             self.assertEqual(self.commands(f"INSERT INTO p VALUES ({mib}, '')"), expected)
             self.assertEqual(outcome(self.db, f"SELECT sum(length(v)) FROM p WHERE k = {mib}"), [(mib << 20,)])

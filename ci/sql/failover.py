@@ -19,6 +19,7 @@ from judge.program import COREWHEEL
 from judge.replica_set import ReplicaSet
 from judge.sharded import MOVES_TIMEOUT_S, PARTITION_SLOTS, ShardedCluster, slot_of
 from judge.sql import Connection, Endpoint, SqlServer, outcome, partitioned, sql_process
+from judge.sql_data import noise
 from judge.suite import QUICK, run_classes
 
 ACCOUNTS = 12
@@ -219,7 +220,7 @@ class Slow(unittest.TestCase):
                     admin.execute(f"CREATE DATABASE d{number}")
                 for name, store in admin.execute("SELECT datname, 'sql/' || oid::text FROM pg_database WHERE datname LIKE 'd_'").fetchall():
                     databases[slot_of(store) // PARTITION_SLOTS] = connection = self.enterContext(endpoint.connect(dbname=name))
-                    connection.execute("CREATE TABLE t (v text); INSERT INTO t VALUES (repeat('x', 300000))")
+                    connection.execute(f"CREATE TABLE t (v bytea); INSERT INTO t VALUES ({noise(320_000)})")
             cluster.drain("source", "RATE", 100_000, wait=False)
 
             def moving() -> list[int]:
@@ -233,7 +234,7 @@ class Slow(unittest.TestCase):
             wait_for("the copy to start", lambda: sent_bytes() > before or target.call("EXISTS", key) == 0)
             cluster.first.nodes[0].kill()
             wait_for("the move to finish", lambda: target.call("EXISTS", key) == 0)
-            self.assertEqual(outcome(databases[partition], "SELECT length(v) FROM t"), [(300000,)])
+            self.assertEqual(outcome(databases[partition], "SELECT length(v) FROM t"), [(320_000,)])
 
     def test_bank_across_a_snapshot_and_a_crash(self) -> None:
         with SqlServer() as server, Bank([server]).running() as progress:
@@ -249,11 +250,11 @@ class Slow(unittest.TestCase):
             def used_bytes() -> int:
                 return int(engine.call("INFO", "memory").split(b"used_memory:")[1].split()[0])
 
-            writer.execute("CREATE TABLE t (k int, v text); INSERT INTO t VALUES (0, repeat('x', 1000000))")
+            writer.execute(f"CREATE TABLE t (k int, v bytea); INSERT INTO t VALUES (0, {noise(1_000_000)})")
             idle.execute("BEGIN; INSERT INTO t VALUES (-1, '')")
             before = used_bytes()
             for _ in range(60):
-                writer.execute("UPDATE t SET k = k + 1")
+                writer.execute("UPDATE t SET k = k + 1, v = set_byte(v, 0, k)")
             wait_for("compaction", lambda: used_bytes() < before + 30_000_000)
             idle.execute("COMMIT")
             self.assertEqual(outcome(idle, "SELECT k FROM t ORDER BY k"), [(-1,), (60,)])

@@ -5,12 +5,14 @@ import unittest
 from judge import resp
 from judge.polling import wait_for
 from judge.sql import SqlServer, outcome, partitioned
+from judge.sql_data import noise
 from judge.suite import run_classes
 
 MIB = 1 << 20
 LIMIT_BYTES = 16 * MIB
 VALUE_BYTES = MIB // 16
-UPDATE = "UPDATE page SET views = views + 1"
+# An update keeps an old copy of the body only if it changes it.
+UPDATE = "UPDATE page SET views = views + 1, body = set_byte(body, 0, get_byte(body, 0) # 1)"
 
 
 class SharedMemory(unittest.TestCase):
@@ -22,8 +24,8 @@ class SharedMemory(unittest.TestCase):
         self.cache = self.enterContext(self.server.engine.client())
         setup = f"NAMESPACE CONFIG 0 max-memory {LIMIT_BYTES}" if has_quota else "SELECT 1"
         self.assertEqual(self.cache.call(*setup.split()), b"OK")
-        self.db.execute(partitioned("CREATE TABLE page (id int PRIMARY KEY, views int, body text)", partitions))
-        self.db.execute(f"INSERT INTO page VALUES (0, 0, repeat('x', {MIB // 2}))")
+        self.db.execute(partitioned("CREATE TABLE page (id int PRIMARY KEY, views int, body bytea)", partitions))
+        self.db.execute(f"INSERT INTO page VALUES (0, 0, {noise(MIB // 2)})")
         self.keys = cache_mib * MIB // VALUE_BYTES
         for key in range(self.keys):
             self.cache.call("SETRANGE", key, VALUE_BYTES - 100, "x")
@@ -36,7 +38,7 @@ class SharedMemory(unittest.TestCase):
             self.db.execute(UPDATE)
 
     def insert(self, mib: int) -> object:
-        rows = f"SELECT g, 0, repeat('x', {VALUE_BYTES}) FROM generate_series(1, {mib * MIB // VALUE_BYTES}) g"
+        rows = f"SELECT g, 0, {noise(VALUE_BYTES)} FROM generate_series(1, {mib * MIB // VALUE_BYTES}) g"
         return outcome(self.db, f"INSERT INTO page {rows}")
 
     def read_across_history(self, mib: int) -> object:
@@ -72,7 +74,6 @@ class SharedMemory(unittest.TestCase):
     def test_the_disk_extends_the_budgets(self) -> None:
         self.start("--disk-limit", "64mb")
         self.assertEqual(self.read_across_history(11), [(True,)])
-        # The versions of so large a row stay in memory.
         self.write_history(16)
         wait_for("history within its bound", lambda: self.info("mem_sql_history") < LIMIT_BYTES * 5 // 4)
         self.assertEqual(self.insert(70), "53200")

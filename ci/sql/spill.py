@@ -5,11 +5,12 @@ import unittest
 from judge import resp
 from judge.polling import wait_for
 from judge.sql import SqlServer, outcome
+from judge.sql_data import noise
 from judge.suite import run_classes
 
 MEMORY_BYTES = 16 << 20
 ROWS = 16_000
-ROW_BYTES = 4000
+ROW_BYTES = 4032
 KEYS = 200
 
 
@@ -19,8 +20,8 @@ class LargeStatements(unittest.TestCase):
         server = self.enterContext(SqlServer(*flags.split()))
         db, cache = self.enterContext(server.wait_ready()), self.enterContext(server.engine.client())
         cache.pipeline_raw([["SET", key, "x" * 1000] for key in range(KEYS)])
-        db.execute("set statement_timeout = 0; create table t (id int primary key, body text)")
-        db.execute(f"insert into t select g, repeat(md5(g::text), {ROW_BYTES // 32}) from generate_series(1, {ROWS}) g")
+        db.execute("set statement_timeout = 0; create table t (id int primary key, body bytea)")
+        db.execute(f"insert into t select g, {noise(ROW_BYTES)} from generate_series(1, {ROWS}) g")
         db.execute("alter table t add z float default random()")
         self.assertEqual(outcome(db, "select count(z), sum(octet_length(body)) from t"), [(ROWS, ROWS * ROW_BYTES)])
         wait_for("the old rows to be deleted", lambda: int(resp.info(cache)["spill_live_bytes"]) < 1.2 * ROWS * ROW_BYTES, 300)

@@ -1,5 +1,6 @@
 //! One pass over a table, which returns the cached chunks and reads the gaps between them.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -48,6 +49,9 @@ impl ColumnCache {
             let mut scan = Scan {
                 cache: key.map(|key| (&*cache, key)),
                 context: &context,
+                table: &table,
+                layout,
+                has_large_values: false,
                 stored,
                 sink,
                 entry,
@@ -55,7 +59,9 @@ impl ColumnCache {
                 projection,
             };
             scan.run().await?;
-            if let Some(key) = key {
+            // Scans of other columns would fetch these too, for every chunk that the cache lacks.
+            let is_costly_to_extend = scan.has_large_values && scan.cache.is_none();
+            if let Some(key) = key.filter(|_| !is_costly_to_extend) {
                 cache.publish(key, scan.entry);
             }
             Ok(())
@@ -67,6 +73,11 @@ struct Scan<'a> {
     /// `None` if new chunks are not kept.
     cache: Option<(&'a ColumnCache, Key)>,
     context: &'a Context,
+    table: &'a Table,
+    /// The positions of the entry's columns in the table.
+    layout: Vec<usize>,
+    /// Whether it has read any in those columns.
+    has_large_values: bool,
     stored: StoredRows,
     sink: Sink,
     entry: Entry,
@@ -115,20 +126,31 @@ impl Scan<'_> {
         while let Some(page) = pages.next_packed_page().await? {
             self.context.check_interrupt()?;
             let page: Vec<_> = page.rows().collect();
-            if (self.decoder.rows >= CHUNK_ROWS && page.len() >= SMALL_PAGE_ROWS)
-                || self.decoder.bytes >= batch::MAX_BYTES
-            {
-                let end = Bytes::copy_from_slice(page[0].0);
-                self.finish_chunk(KeyRange {
-                    start: std::mem::replace(&mut range.start, end.clone()),
-                    end,
-                })
-                .await;
+            for rows in StoredRows::batches(&page) {
+                if (self.decoder.rows >= CHUNK_ROWS && rows.len() >= SMALL_PAGE_ROWS)
+                    || self.decoder.bytes >= batch::MAX_BYTES
+                {
+                    let end = Bytes::copy_from_slice(rows[0].0);
+                    self.finish_chunk(KeyRange {
+                        start: std::mem::replace(&mut range.start, end.clone()),
+                        end,
+                    })
+                    .await;
+                }
+                self.decode(rows).await?;
             }
-            page.iter()
-                .try_for_each(|(key, value)| self.decoder.push(key, value))?;
         }
         self.finish_chunk(range).await;
+        Ok(())
+    }
+
+    async fn decode(&mut self, rows: &[(&[u8], &[u8])]) -> Result<()> {
+        let wanted = |position: usize| self.layout.contains(&position);
+        let expanded = self.context.plain_rows(self.table, rows, &wanted);
+        for (key, value) in expanded.await? {
+            self.has_large_values |= matches!(value, Cow::Owned(_));
+            self.decoder.push(key, &value)?;
+        }
         Ok(())
     }
 

@@ -15,6 +15,7 @@ use sql_types::internal::{Datum, Function, Result, TypeArena};
 use super::Scope;
 use super::continuous::is_continuous;
 use super::explain::Meter;
+use super::large_values::OldValues;
 use super::query::on_demand::OnDemand;
 use super::session_state::SessionState;
 use super::statement_state::{AfterEvents, Compound};
@@ -46,6 +47,8 @@ pub struct Context {
     pub(crate) meter: OnceLock<Meter>,
     /// Alive while the statement runs on demand.
     pub(crate) on_demand: Mutex<Weak<OnDemand>>,
+    /// The large values of the rows that it has locked and has yet to write.
+    pub(crate) old_values: OldValues,
     system_rows: Mutex<BTreeMap<Oid, Arc<[Row]>>>,
     parameters: Vec<Datum>,
     /// Set while a plan is bound, which may be cached for later statements.
@@ -79,6 +82,7 @@ impl Context {
             is_cascading: AtomicBool::new(false),
             meter: OnceLock::new(),
             on_demand: Mutex::default(),
+            old_values: OldValues::default(),
             system_rows: Mutex::default(),
             parameters,
             plan_types,

@@ -23,6 +23,7 @@ mod domains;
 pub(crate) mod explain;
 mod functions;
 pub(crate) mod instance;
+pub(crate) mod large_values;
 pub(crate) mod locales;
 pub(crate) mod locks;
 pub(crate) mod notifications;

@@ -1,8 +1,8 @@
 //! The sizes of relations and databases: the keys and values of their committed rows and index
-//! entries, estimated from an exact count and a sample.
+//! entries and large values, estimated from an exact count and a sample.
 
 use sql_planner::metadata::{Oid, Table, TableKind};
-use sql_storage::{Database, Isolation};
+use sql_storage::{Database, Isolation, KeyRange};
 use sql_types::internal::{Datum, Result};
 
 use super::Context;
@@ -13,16 +13,24 @@ use crate::foundation::names::READ_ALL_STATS;
 const SAMPLE_ROWS: u64 = 32;
 const SAMPLE_BYTES_MAX: usize = 1 << 20;
 
-/// The number and the size of the entries with one key prefix.
+/// The number of the rows or entries with one key prefix, and their size with their large values.
 async fn measure(store: &Database, storage: u32) -> Result<(u64, u64)> {
-    let range = layout::range(storage);
-    let count = store.count(&range).await?;
+    let (count, bytes) = measure_range(store, &layout::range(storage)).await?;
+    if count == 0 || !store.is_level_6() {
+        return Ok((count, bytes));
+    }
+    let (_, chunk_bytes) = measure_range(store, &layout::large::chunk_range(storage)).await?;
+    Ok((count, bytes + chunk_bytes))
+}
+
+async fn measure_range(store: &Database, range: &KeyRange) -> Result<(u64, u64)> {
+    let count = store.count(range).await?;
     if count == 0 || !store.is_level_4() {
         return Ok((count, 0));
     }
     let wanted = count.min(SAMPLE_ROWS);
     let positions = Vec::from_iter((0..wanted).map(|number| number * count / wanted));
-    let sample = store.sample(&range, &positions, SAMPLE_BYTES_MAX).await?;
+    let sample = store.sample(range, &positions, SAMPLE_BYTES_MAX).await?;
     let sampled_bytes: u64 = sample
         .iter()
         .map(|(key, value)| (key.len() + value.len()) as u64)

@@ -51,7 +51,7 @@ impl Instance {
                 let secondary = table.indexes.iter().filter(|index| !index.primary);
                 let storages = Vec::from_iter(secondary.map(|index| index.storage));
                 for storage in storages.into_iter().chain([table.storage]) {
-                    copy_range(context, &reader, &writer, layout::range(storage)).await?;
+                    copy_range(context, &reader, &writer, layout::whole_range(storage)).await?;
                 }
             }
         }

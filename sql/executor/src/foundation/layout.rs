@@ -13,7 +13,8 @@
 //! - Bounds: 16 bytes of the SHA-256 of their JSON, innermost first → The first identifier of their
 //!   store, as JSON
 //! - Row: primary key, or a generated row number → The column values; columns added later are
-//!   absent, and read as their [`missing_value`]
+//!   absent, and read as their [`missing_value`]. A row with [`large`] values starts with 0xFF
+//! - Chunk of a large value: 0xFF, the value's ID, a number → A part of the value
 //! - Unique index entry without NULLs: indexed values → The row's key without its identifier
 //! - Other index entry: indexed values, row's key → The same
 //! - In either, an indexed text with a language's collation is its sort key
@@ -22,10 +23,12 @@
 //! - Entry of another method than B-tree: key part, [term](sql_types::index), row's key → The row's
 //!   key without its identifier
 
+pub(crate) mod large;
+
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use sql_planner::metadata::{Oid, Table};
+use sql_planner::metadata::{Column, Oid, Table};
 use sql_storage::KeyRange;
 use sql_types::codec;
 use sql_types::internal::{Datum, Error, Result};
@@ -45,6 +48,8 @@ pub(crate) const FOURTH_FORMAT: u32 = 4;
 /// Has the types that release 0.2.0 lacks, collations, indexes of sort keys or vectors, privileges
 /// on built-in objects and parameters, and operators.
 pub(crate) const FIFTH_FORMAT: u32 = 5;
+/// Has rows with [`large`] values. The first writer of one records it, without DDL.
+pub(crate) const SIXTH_FORMAT: u32 = 6;
 pub(crate) const CATALOG: u32 = 0;
 pub(crate) const NOTIFICATIONS: u32 = 1;
 pub(crate) const CATALOG_LOG: u32 = 2;
@@ -114,7 +119,17 @@ pub(crate) fn decode_record<T: DeserializeOwned>(bytes: &[u8]) -> Result<T> {
         .map_err(|error| error!(DATA_CORRUPTED, "invalid catalog record: {error}"))
 }
 
+/// The rows, entries or records with an identifier, without the chunks of large values.
 pub(crate) fn range(storage: u32) -> KeyRange {
+    let [a, b, c, d] = storage.to_be_bytes();
+    KeyRange {
+        start: Bytes::copy_from_slice(&[a, b, c, d]),
+        end: Bytes::copy_from_slice(&[a, b, c, d, large::CHUNKS]),
+    }
+}
+
+/// Every key with an identifier, for creating, copying and dropping a table.
+pub(crate) fn whole_range(storage: u32) -> KeyRange {
     KeyRange::prefix(&storage.to_be_bytes())
 }
 
@@ -175,15 +190,25 @@ pub(crate) fn row_key(table: &Table, row: &[Datum]) -> Result<Bytes> {
 }
 
 pub(crate) fn encode_row(table: &Table, row: &[Datum], buffer: &mut Vec<u8>) -> Bytes {
+    write_row(table, row, buffer);
+    Bytes::copy_from_slice(buffer)
+}
+
+/// Replaces the contents of `buffer` with the plain form of a row.
+pub(crate) fn write_row(table: &Table, row: &[Datum], buffer: &mut Vec<u8>) {
     buffer.clear();
     for (column, value) in table.columns.iter().zip(row) {
-        match column.ty.user_type() {
-            _ if column.dropped => codec::encode_value(&Datum::Null, buffer),
-            Some(_) => codec::encode_value(&column.ty.to_stored(value), buffer),
-            None => codec::encode_value(value, buffer),
-        }
+        put_value(column, value, buffer);
     }
-    Bytes::copy_from_slice(buffer)
+}
+
+#[inline]
+pub(crate) fn put_value(column: &Column, value: &Datum, out: &mut Vec<u8>) {
+    match column.ty.user_type() {
+        _ if column.dropped => codec::encode_value(&Datum::Null, out),
+        Some(_) => codec::encode_value(&column.ty.to_stored(value), out),
+        None => codec::encode_value(value, out),
+    }
 }
 
 /// The value of a column in the rows that were stored before it was added.
@@ -193,7 +218,7 @@ pub(crate) fn missing_value(table: &Table, position: usize) -> Datum {
         .unwrap_or(Datum::Null)
 }
 
-/// Overwrites the columns at some ascending positions of a row.
+/// Overwrites the columns at some ascending positions of a row, from a plain stored row.
 pub(crate) fn decode_columns(
     table: &Table,
     mut value: &[u8],
@@ -216,7 +241,8 @@ pub(crate) fn decode_columns(
     Ok(())
 }
 
-/// Returns the table's columns followed by the key. Positions that are not `wanted` are NULL.
+/// Returns the table's columns followed by the key. Positions that are not `wanted` are NULL. A row
+/// with [`large`] values must be expanded first.
 pub(crate) fn decode_row(
     table: &Table,
     key: &[u8],

@@ -8,10 +8,11 @@ use sql_types::Result;
 
 use crate::evaluation::Context;
 use crate::evaluation::explain::Stage;
+use crate::evaluation::large_values::ColumnUse;
 use crate::evaluation::query::access::{AccessPath, Keys};
+use crate::foundation::Row;
 use crate::foundation::offload::leave_io_thread;
 use crate::foundation::short::SHORT_READ_BYTES;
-use crate::foundation::{Row, layout};
 
 impl AccessPath {
     /// Locks all rows of the path, or the first `limit`. Returns `None` if the caller must scan and
@@ -21,6 +22,7 @@ impl AccessPath {
         context: &Context,
         mode: LockMode,
         limit: Option<usize>,
+        uses: ColumnUse<'_>,
     ) -> Result<Option<Vec<Row>>> {
         // Every row that the index yields gets locked, so no filter may reject one. The parts of a
         // compound statement leave out each other's rows.
@@ -63,9 +65,14 @@ impl AccessPath {
             leave_io_thread().await;
         }
         context.count_rows(&**self, Stage::Scan, rows.len());
-        let decoded = rows
-            .iter()
-            .map(|(key, value)| layout::decode_row(table, key, value, |_| true));
-        decoded.collect::<Result<_>>().map(Some)
+        let mut decoded = Vec::with_capacity(rows.len());
+        for (key, value) in &rows {
+            decoded.extend(
+                context
+                    .decode_locked_row(table, table, (key, value), uses)
+                    .await?,
+            );
+        }
+        Ok(Some(decoded))
     }
 }

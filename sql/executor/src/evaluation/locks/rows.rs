@@ -24,6 +24,7 @@ use sql_types::internal::{Datum, Error, Result};
 use crate::catalog::partitions::convert;
 use crate::evaluation::Context;
 use crate::evaluation::explain::Stage;
+use crate::evaluation::large_values::ColumnUse;
 use crate::evaluation::query::access::{AccessPath, Keys};
 use crate::evaluation::restart::restart;
 use crate::foundation::offload::leave_io_thread;
@@ -79,6 +80,7 @@ pub(crate) async fn lock_and_recheck(
     filter: Option<&Expr>,
     candidates: Vec<Row>,
     request: LockRequest,
+    uses: ColumnUse<'_>,
 ) -> Result<Vec<Row>> {
     let keys = candidates.iter().map(|row| layout::row_key(table, row));
     let keys = keys.collect::<Result<Vec<_>>>()?;
@@ -95,7 +97,7 @@ pub(crate) async fn lock_and_recheck(
             continue;
         }
         // Even an unchanged row is decoded again, because the scan may have left out columns.
-        let Some(mut row) = context.decode_locked(table, &locked)? else {
+        let Some(mut row) = context.decode_locked(table, &locked, uses).await? else {
             continue;
         };
         let joined_values = candidate.into_iter().skip(row.len());
@@ -114,6 +116,7 @@ impl AccessPath {
         self: &Arc<Self>,
         context: &Context,
         request: LockRequest,
+        uses: ColumnUse<'_>,
     ) -> Result<Option<Vec<Row>>> {
         // At the higher levels, the snapshot decides whether there is a row to lock. The parts of a
         // compound statement must all read that snapshot too.
@@ -138,7 +141,7 @@ impl AccessPath {
             // The filter names only the key, so this comparison is the whole recheck.
             if let Some(locked) = locked
                 && locked.key == key
-                && let Some(row) = context.decode_locked(self.table(), locked)?
+                && let Some(row) = context.decode_locked(self.table(), locked, uses).await?
             {
                 rows.push(row);
             }
@@ -165,7 +168,9 @@ impl Context {
         if !locked.changed {
             return Ok(LockedVersion::Unchanged);
         }
-        let newest = self.decode_locked(table, &locked)?;
+        let newest = self
+            .decode_locked(table, &locked, ColumnUse::ReadAll)
+            .await?;
         Ok(newest.map_or(LockedVersion::Absent, LockedVersion::Changed))
     }
 
@@ -219,9 +224,15 @@ impl Context {
 
     /// Returns a row in the column order of `table`. `None` if it has moved to a table that is
     /// neither that nor one of its partitions.
-    fn decode_locked(&self, table: &Table, row: &LockedRow) -> Result<Option<Row>> {
+    async fn decode_locked(
+        &self,
+        table: &Table,
+        row: &LockedRow,
+        uses: ColumnUse<'_>,
+    ) -> Result<Option<Row>> {
+        let stored = (&row.key[..], &row.value[..]);
         if row.key.starts_with(&table.storage.to_be_bytes()) {
-            return layout::decode_row(table, &row.key, &row.value, |_| true).map(Some);
+            return self.decode_locked_row(table, table, stored, uses).await;
         }
         let catalog = self.catalog();
         let Some(partition) = catalog.table_of_row(&row.key) else {
@@ -234,8 +245,8 @@ impl Context {
         {
             return Ok(None);
         }
-        let values = layout::decode_row(partition, &row.key, &row.value, |_| true)?;
-        Ok(Some(convert(values, partition, table)))
+        let values = Box::pin(self.decode_locked_row(table, partition, stored, uses)).await?;
+        Ok(values.map(|values| convert(values, partition, table)))
     }
 }
 

@@ -24,6 +24,8 @@ use super::scan::Cursor;
 use super::select::compare;
 use crate::evaluation::Context;
 use crate::evaluation::explain::Stage;
+use crate::evaluation::large_values::RowSource;
+use crate::foundation::layout::large;
 use crate::foundation::offload::leave_io_thread;
 use crate::foundation::short::{SHORT_READ_BYTES, are_short};
 use crate::foundation::{Row, layout};
@@ -286,7 +288,14 @@ impl Join<'_> {
         }
 
         let mut kept = 0;
-        for (position, (key, value)) in keys.iter().zip(values).enumerate() {
+        for (position, (key, mut value)) in keys.iter().zip(values).enumerate() {
+            if let Some(stored) = value.take_if(|value| large::is_large(value)) {
+                // The caller gives up too.
+                if self.is_too_large() {
+                    break;
+                }
+                value = Box::pin(self.expand(step, key, &stored)).await?;
+            }
             let row = &mut rows[position];
             let mut is_match = false;
             if let Some(value) = value {
@@ -313,6 +322,19 @@ impl Join<'_> {
         Ok(())
     }
 
+    /// The plain form of a row with large values, unless it has just been deleted.
+    async fn expand(&mut self, step: &Step, key: &[u8], stored: &[u8]) -> Result<Option<Bytes>> {
+        let wanted = |position: usize| step.wanted.contains(&position);
+        let rows = [(key, stored)];
+        let table = step.path.table();
+        let expanded = self
+            .context
+            .expand_rows(table, &rows, RowSource::STATEMENT, &wanted);
+        let plain = expanded.await?.pop().map(|(_, plain)| plain.into_owned());
+        self.bytes_read += plain.as_ref().map_or(0, Vec::len);
+        Ok(plain.map(Bytes::from))
+    }
+
     /// Joins each row with those that the step's path finds for it.
     async fn search(&mut self, step: &Step, rows: Vec<Row>) -> Result<Option<Vec<Row>>> {
         if rows.len() > SEARCHES_MAX {
@@ -324,9 +346,13 @@ impl Join<'_> {
             let first_page = Some(sql_storage::Transaction::FOUND_KEYS_MAX);
             let mut cursor = Cursor::new(step.path.clone(), View::Statement, first_page);
             let mut found = Vec::new();
+            let mut found_bytes = 0;
+            // Beyond either limit, the lookup gives up below.
             while cursor.rows_read() <= rows_left
+                && found_bytes <= BYTES_MAX
                 && let Some(rows) = cursor.next(&context).await?
             {
+                found_bytes += rows.iter().map(|row| row_size(row)).sum::<usize>();
                 found.extend(rows);
             }
             Result::<_>::Ok((found, cursor.rows_read()))

@@ -18,7 +18,9 @@ use super::nearest::NearestRows;
 use crate::catalog::rules::Rules;
 use crate::evaluation::Context;
 use crate::evaluation::explain::Stage;
+use crate::evaluation::large_values::{RowSource, batch_len};
 use crate::evaluation::usage::ScanReport;
+use crate::foundation::layout::large;
 use crate::foundation::offload::leave_io_thread;
 use crate::foundation::short::SHORT_READ_BYTES;
 use crate::foundation::{Row, layout};
@@ -52,6 +54,8 @@ pub(crate) struct Cursor {
     entries: VecDeque<(Bytes, Bytes)>,
     /// The rows of the first entries, if one request has read both.
     first_rows: Option<Page>,
+    /// The rest of a page whose large values were too many for one batch.
+    unexpanded: Page,
     /// The keys of the rows found so far, if the path can find one twice.
     seen: Option<(HashSet<Bytes>, Budget)>,
     /// Rows that have been read, and for which a filter with side effects has yet to be evaluated.
@@ -80,6 +84,7 @@ impl Cursor {
             open: Default::default(),
             entries: Default::default(),
             first_rows: None,
+            unexpanded: Page::new(),
             seen: Default::default(),
             untested: VecDeque::new(),
             partitions: Default::default(),
@@ -238,8 +243,11 @@ impl Cursor {
                 Box::pin(self.find_first_rows(context)).await?;
             }
         }
+        if !self.unexpanded.is_empty() {
+            return Box::pin(self.next_expanded(context)).await.map(Some);
+        }
         let is_indirect = self.path.is_secondary() || self.path.may_repeat();
-        let page = if let Some(rows) = self.first_rows.take() {
+        let mut page = if let Some(rows) = self.first_rows.take() {
             Some(rows)
         } else if is_indirect {
             Box::pin(self.next_indexed_rows(context)).await?
@@ -256,6 +264,10 @@ impl Cursor {
         if self.rows_read > SHORT_SCAN_ROWS || self.bytes_read > SHORT_READ_BYTES {
             leave_io_thread().await;
             context.check_interrupt()?;
+        }
+        if let Some(page) = page.take_if(|page| page.iter().any(|(_, row)| large::is_large(row))) {
+            self.unexpanded = page;
+            return Box::pin(self.next_expanded(context)).await.map(Some);
         }
         let decode = |(key, value): &(Bytes, Bytes)| {
             layout::decode_row(self.path.table(), key, value, |position| {
@@ -298,6 +310,20 @@ impl Cursor {
             None => self.entries = found.entries.into(),
         }
         Ok(())
+    }
+
+    async fn next_expanded(&mut self, context: &Context) -> Result<Vec<Row>> {
+        let count = batch_len(self.unexpanded.iter().map(|(_, row)| &row[..]));
+        let batch = Vec::from_iter(self.unexpanded.drain(..count));
+        let stored = Vec::from_iter(batch.iter().map(|(key, row)| (&key[..], &row[..])));
+        let table = self.path.table();
+        let wanted = |position: usize| self.path.wanted[position];
+        let source = RowSource::View(self.view);
+        let mut rows = Vec::with_capacity(count);
+        for (key, plain) in context.expand_rows(table, &stored, source, &wanted).await? {
+            rows.push(layout::decode_row(table, key, &plain, wanted)?);
+        }
+        Ok(rows)
     }
 
     async fn next_indexed_rows(&mut self, context: &Context) -> Result<Option<Page>> {

@@ -19,6 +19,7 @@ use super::scan::{BATCH_ROWS, Cursor};
 use super::table_scan::Scan;
 use crate::catalog::Catalog;
 use crate::evaluation::explain::{Estimate, PlanNode, Stage, sort_key_text};
+use crate::evaluation::large_values::ColumnUse;
 use crate::evaluation::locks::rows::{LockRequest, lock_and_recheck};
 use crate::evaluation::{Context, Rows};
 use crate::foundation::short::are_short;
@@ -542,7 +543,8 @@ impl Execution {
             let stops_early =
                 query.limit.is_some() && query.aggregates.is_empty() && !select.needs_sort();
             if let Some(request) = select.lock {
-                let mut rows = Box::pin(path.lock_directly(context, request)).await?;
+                let uses = ColumnUse::Read(&path.wanted);
+                let mut rows = Box::pin(path.lock_directly(context, request, uses)).await?;
                 if rows.is_none() && !self.is_row_wise && !select.needs_sort() {
                     let limit = stops_early.then_some(needed);
                     let mode = match query.lock.as_ref().map(|lock| lock.strength) {
@@ -557,7 +559,7 @@ impl Execution {
                         }
                         _ => sql_storage::LockMode::Update,
                     };
-                    rows = Box::pin(path.find_and_lock(context, mode, limit)).await?;
+                    rows = Box::pin(path.find_and_lock(context, mode, limit, uses)).await?;
                 }
                 if let Some(rows) = rows {
                     self.pending = rows.into();
@@ -635,6 +637,10 @@ impl Execution {
                     query.filter.as_ref(),
                     rows,
                     lock,
+                    select
+                        .path
+                        .as_ref()
+                        .map_or(ColumnUse::ReadAll, |path| ColumnUse::Read(&path.wanted)),
                 ))
                 .await?;
             }

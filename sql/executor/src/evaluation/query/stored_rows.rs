@@ -1,11 +1,14 @@
 //! The encoded rows of a table, for the columnar cache.
 
+use std::borrow::Cow;
+
 use sql_planner::Memory;
 use sql_planner::metadata::Table;
 use sql_storage::{Database, KeyRange, Transaction};
-use sql_types::internal::Datum;
+use sql_types::internal::{Datum, Result};
 
 use crate::evaluation::Context;
+use crate::evaluation::large_values::{RowSource, StoredRow, Wanted, expansion_batches};
 use crate::foundation::layout;
 
 /// The cache may take this fraction of the process's memory limit.
@@ -26,7 +29,27 @@ pub struct StoredRows {
 }
 
 #[doc(hidden)]
+impl StoredRows {
+    /// Cuts a page into the batches for [`Context::plain_rows`].
+    pub fn batches<'p, 'r>(page: &'p [StoredRow<'r>]) -> impl Iterator<Item = &'p [StoredRow<'r>]> {
+        expansion_batches(page)
+    }
+}
+
+#[doc(hidden)]
 impl Context {
+    /// Some rows of the snapshot in their plain form, with the large values that are wanted. Only a
+    /// row that has any is copied.
+    pub async fn plain_rows<'r>(
+        &self,
+        table: &Table,
+        batch: &[StoredRow<'r>],
+        wanted: Wanted<'_>,
+    ) -> Result<Vec<(&'r [u8], Cow<'r, [u8]>)>> {
+        self.expand_rows(table, batch, RowSource::STATEMENT, wanted)
+            .await
+    }
+
     /// Where the statement finds the rows of a table.
     pub fn stored_rows(&self, table: &Table) -> StoredRows {
         let store = self.session().database.store.clone();

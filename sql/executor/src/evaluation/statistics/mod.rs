@@ -132,14 +132,16 @@ impl Sample {
     }
 
     fn summarize(&self, position: usize) -> Option<ColumnSummary> {
+        // Large values are not read, so the distribution of a column that has one is unknown.
         let decode = |(key, value): &(Bytes, Bytes)| {
-            layout::decode_row(&self.table, key, value, |wanted| wanted == position)
+            let (large, plain) = layout::large::split(value).ok()?;
+            if large.iter().any(|value| value.position == position) {
+                return None;
+            }
+            let row = layout::decode_row(&self.table, key, plain, |wanted| wanted == position);
+            Some(row.ok()?.swap_remove(position))
         };
-        let values: Result<Vec<Datum>> = self
-            .rows
-            .iter()
-            .map(|row| Ok(decode(row)?.swap_remove(position)))
-            .collect();
+        let values: Option<Vec<Datum>> = self.rows.iter().map(decode).collect();
         // `ANALYZE` has seen every row, so its count is better as long as the table has about the
         // same size.
         let analyzed = self
@@ -151,7 +153,7 @@ impl Sample {
             .and_then(|analyzed| analyzed.columns.get(position))
             .map(|column| column.distinct as f64);
         Some(ColumnSummary::new(
-            values.ok()?,
+            values?,
             self.table_rows as f64,
             distinct,
         ))

@@ -14,6 +14,7 @@ use sql_types::internal::{Datum, Error, Result, Tally};
 
 use crate::evaluation::Context;
 use crate::evaluation::continuous::{Definition, GROUPS, view_key};
+use crate::evaluation::large_values::{RowSource, StoredRow, expansion_batches};
 use crate::foundation::{Row, layout};
 use crate::statements::dml::Writer;
 
@@ -189,10 +190,10 @@ impl<'a> Groups<'a> {
             layout::range(definition.source.storage),
             ScanOptions::default(),
         );
-        while let Some(page) = scan.next_page().await? {
+        while let Some(page) = scan.next_packed_page().await? {
             context.check_interrupt()?;
-            page.iter()
-                .try_for_each(|(key, value)| groups.fold(key, value, false))?;
+            let rows = Vec::from_iter(page.rows());
+            groups.fold_all(&rows, RowSource::STATEMENT, false).await?;
         }
         Ok(groups)
     }
@@ -211,15 +212,33 @@ impl<'a> Groups<'a> {
             while !unread.is_empty() {
                 context.check_interrupt()?;
                 let values = context.transaction().get_at(unread, revision).await?;
+                let mut rows = Vec::new();
                 for (key, value) in unread.iter().zip(&values) {
-                    value
-                        .as_ref()
-                        .map_or(Ok(()), |value| groups.fold(key, value, is_removal))?;
+                    rows.extend(value.as_deref().map(|value| (&key[..], value)));
                 }
+                let source = RowSource::Revision(revision);
+                groups.fold_all(&rows, source, is_removal).await?;
                 unread = &unread[values.len()..];
             }
         }
         Ok(groups)
+    }
+
+    async fn fold_all(
+        &mut self,
+        rows: &[StoredRow<'_>],
+        source: RowSource,
+        is_removal: bool,
+    ) -> Result<()> {
+        let table = &self.definition.source;
+        for batch in expansion_batches(rows) {
+            let wanted = |position: usize| self.wanted[position];
+            let expanded = self.context.expand_rows(table, batch, source, &wanted);
+            for (key, value) in expanded.await? {
+                self.fold(key, &value, is_removal)?;
+            }
+        }
+        Ok(())
     }
 
     fn fold(&mut self, key: &[u8], value: &[u8], is_removal: bool) -> Result<()> {

@@ -83,9 +83,15 @@ impl Editor {
             for (key, value) in page {
                 rows += 1;
                 bytes += (key.len() + value.len()) as u64;
-                let row = layout::decode_row(table, &key, &value, |position| {
+                let (large_values, plain) = layout::large::split(&value)?;
+                let mut row = layout::decode_row(table, &key, plain, |position| {
                     position != table.key_position()
                 })?;
+                // As in PostgreSQL, a large value is taken to be distinct without being read.
+                for large in large_values {
+                    let value = row.get_mut(large.position);
+                    *value.ok_or_else(layout::large::malformed)? = key[..].into();
+                }
                 sketches
                     .iter_mut()
                     .zip(&row)

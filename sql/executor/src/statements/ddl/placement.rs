@@ -184,7 +184,8 @@ impl Editor {
             self.next_number(&place.storage(0).to_be_bytes(), Place::COUNTER_MAX)
                 .await?,
         );
-        self.transaction().assume_empty(layout::range(storage));
+        self.transaction()
+            .assume_empty(layout::whole_range(storage));
         Ok(storage)
     }
 

@@ -37,7 +37,8 @@ impl Transform {
 impl Editor {
     pub(super) async fn new_storage(&self) -> Result<u32> {
         let storage = self.new_oid().await?;
-        self.transaction().assume_empty(layout::range(storage));
+        self.transaction()
+            .assume_empty(layout::whole_range(storage));
         Ok(storage)
     }
 
@@ -53,9 +54,9 @@ impl Editor {
                     .iter()
                     .filter(|index| !index.primary)
                     .map(|index| index.storage);
-                secondary
-                    .chain([table.storage])
-                    .for_each(|storage| self.transaction().drop_range(layout::range(storage)));
+                secondary.chain([table.storage]).for_each(|storage| {
+                    self.transaction().drop_range(layout::whole_range(storage))
+                });
             }
         }
         self.mirror(table, false)?;

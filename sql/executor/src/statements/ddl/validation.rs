@@ -9,6 +9,7 @@ use sql_types::{Result, sqlstate};
 
 use super::{Editor, find_constraint};
 use crate::catalog::rules::Link;
+use crate::evaluation::large_values::ColumnUse;
 use crate::evaluation::locks::rows::{LockRequest, lock_and_recheck};
 use crate::foundation::Row;
 
@@ -60,7 +61,9 @@ impl Editor {
             let row = vec![row];
             if !self.have_parents(link, &row).await? {
                 let request = LockRequest::blocking(LockMode::Share);
-                let newest = lock_and_recheck(&self.context, table, None, row, request).await?;
+                let newest =
+                    lock_and_recheck(&self.context, table, None, row, request, ColumnUse::ReadAll)
+                        .await?;
                 link.validate(&self.context, &newest).await?;
             }
         }

@@ -11,6 +11,7 @@ use sql_types::Result;
 use super::exclusion::Exclusion;
 use crate::catalog::rules::{BoundIndex, Rules};
 use crate::evaluation::Context;
+use crate::evaluation::large_values::RowSource;
 use crate::evaluation::session_state::deferred::Work;
 use crate::foundation::spillable::Spillable;
 use crate::foundation::{Row, layout};
@@ -93,9 +94,10 @@ pub(super) async fn verify_written(
     let wanted = bound.wanted_columns(&rules.table);
     for key in keys {
         if let Some(value) = context.transaction().own_write(key).flatten() {
-            let row = layout::decode_row(&rules.table, key, &value, |position| {
-                wanted[position] || position == rules.table.key_position()
-            })?;
+            let table = &rules.table;
+            let is_wanted = |position: usize| wanted[position] || position == table.key_position();
+            let row = context.read_row(table, (key, &value), RowSource::LATEST, &is_wanted);
+            let Some(row) = row.await? else { continue };
             budget.charge_row(&row)?;
             rows.push(row);
         }

@@ -9,7 +9,8 @@ use sql_types::Result;
 use super::Writer;
 use crate::catalog::rules::Rules;
 use crate::evaluation::Context;
-use crate::foundation::{Row, layout};
+use crate::evaluation::large_values::ColumnUse;
+use crate::foundation::Row;
 
 impl Writer {
     /// Inserts rows, and returns their keys.
@@ -42,16 +43,15 @@ impl Writer {
                 .lock_keys(keys, LockMode::Update, LockWait::Block)
                 .await?,
         ) {
-            let value = locked.value.ok_or_else(|| {
-                error!(
-                    DATA_CORRUPTED,
-                    "a row of \"{}\" is missing", rules.table.name
-                )
-            })?;
-            changes.push(writer.replacement(
-                layout::decode_row(&rules.table, key, &value, |_| true)?,
-                None,
-            )?);
+            let table = &rules.table;
+            let missing = || error!(DATA_CORRUPTED, "a row of \"{}\" is missing", table.name);
+            let value = locked.value.ok_or_else(missing)?;
+            let uses = ColumnUse::Change {
+                read: &[],
+                assigned: &[],
+            };
+            let old = context.decode_locked_row(table, table, (key, &value), uses);
+            changes.push(writer.replacement(old.await?.ok_or_else(missing)?, None)?);
         }
         writer.write(&changes).await
     }

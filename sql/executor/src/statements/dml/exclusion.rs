@@ -16,6 +16,7 @@ use sql_types::internal::{Datum, Error, Result, Type};
 
 use crate::catalog::rules::{BoundIndex, Rules};
 use crate::evaluation::Context;
+use crate::evaluation::large_values::RowSource;
 use crate::evaluation::query::access::AccessPath;
 use crate::evaluation::query::scan::Cursor;
 use crate::foundation::{Row, layout};
@@ -78,11 +79,13 @@ impl<'a> Exclusion<'a> {
                 .await?
                 .remove(0);
             transaction.release_locks(mark).await?;
-            let Some(other) = locked
-                .value
-                .map(|value| layout::decode_row(table, &key, &value, |_| true))
-                .transpose()?
-            else {
+            let Some(value) = locked.value else { continue };
+            let wanted = self.rules.indexes[self.position].wanted_columns(table);
+            let is_wanted = |position: usize| wanted[position] || position == table.key_position();
+            let other = self
+                .context
+                .read_row(table, (&key, &value), RowSource::LATEST, &is_wanted);
+            let Some(other) = other.await? else {
                 continue;
             };
             if self

@@ -29,6 +29,7 @@ use crate::catalog::inheritance::inherited_index;
 use crate::catalog::partitions::position_in;
 use crate::catalog::rules::{Link, Rules, index_key, require_current_collations};
 use crate::evaluation::Context;
+use crate::evaluation::large_values::ColumnUse;
 use crate::evaluation::query::access::{AccessPath, column_in};
 use crate::evaluation::query::scan::{Cursor, project};
 use crate::evaluation::session_state::deferred::{KeyEvent, Pending, Work};
@@ -782,6 +783,15 @@ impl Link {
             .filter(|row| matches(row))
             .map(|row| layout::row_key(&self.child, row))
             .collect::<Result<Vec<_>>>()?;
+        let wanted = (0..self.child.columns.len()).map(|own| self.columns.contains(&own));
+        let wanted = Vec::from_iter(wanted);
+        let uses = match mode {
+            LockMode::KeyShare => ColumnUse::Read(&wanted),
+            _ => ColumnUse::Change {
+                read: &self.columns,
+                assigned: &self.columns,
+            },
+        };
         let mut children = Vec::new();
         for (key, locked) in keys.iter().zip(
             context
@@ -789,10 +799,10 @@ impl Link {
                 .lock_keys(&keys, mode, LockWait::Block)
                 .await?,
         ) {
-            let row = locked
-                .value
-                .map(|value| layout::decode_row(&self.child, key, &value, |_| true))
-                .transpose()?;
+            let Some(value) = locked.value else { continue };
+            let row = context
+                .decode_locked_row(&self.child, &self.child, (key, &value), uses)
+                .await?;
             children.extend(row.filter(matches).map(|row| (row, locked.changed)));
         }
         Ok(children)

@@ -13,6 +13,7 @@ use super::{Returning, Target, assign, assigned_columns};
 use crate::catalog::Catalog;
 use crate::catalog::rules::Rules;
 use crate::evaluation::Context;
+use crate::evaluation::large_values::ColumnUse;
 use crate::evaluation::locks::rows::{LockRequest, lock_and_recheck};
 use crate::evaluation::query::QueryPlan;
 use crate::foundation::{Row, layout};
@@ -123,6 +124,7 @@ impl Merge {
             Some(&self.merge.condition),
             vec![row.clone()],
             LockRequest::blocking(mode),
+            ColumnUse::ChangeAll,
         )
         .await?
         .pop() else {

@@ -13,6 +13,7 @@ mod handoff;
 mod index_entries;
 mod insert;
 mod interleaving;
+mod large_values;
 mod merge;
 mod modify;
 mod routing;

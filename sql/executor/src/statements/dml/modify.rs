@@ -12,6 +12,7 @@ use super::{Handoff, Returning, Target, assign, assigned_columns};
 use crate::catalog::Catalog;
 use crate::catalog::rules::Rules;
 use crate::evaluation::Context;
+use crate::evaluation::large_values::ColumnUse;
 use crate::evaluation::locks::rows::{LockRequest, lock_and_recheck};
 use crate::evaluation::query::QueryPlan;
 use crate::evaluation::query::access::AccessPath;
@@ -30,6 +31,9 @@ pub(crate) struct Modify {
     checks: Arc<[RowCheck]>,
     /// Whether each row is locked and written before the next is looked at.
     is_row_wise: bool,
+    /// The columns that its expressions read, and those that it assigns.
+    read: Vec<usize>,
+    assigned: Vec<usize>,
 }
 enum Source {
     Table(Arc<AccessPath>),
@@ -67,7 +71,12 @@ impl Modify {
         let is_row_wise = is_row_wise
             || rules.is_row_wise
             || defaulted.any(|assignment| rules.default_sees_rows(assignment.column));
+        let values = assignments.iter().flatten().flat_map(|own| &own.value);
+        let conditions = checks.iter().map(|check| &check.condition).chain(&filter);
+        let expressions = values.chain(conditions).chain(&returning);
         Ok(Self {
+            read: expressions.flat_map(Expr::columns).collect(),
+            assigned: assigned_columns(assignments.as_deref().unwrap_or_default()),
             rules,
             source,
             filter,
@@ -164,9 +173,13 @@ impl Modify {
             return Ok(None);
         }
         let request = LockRequest::blocking(self.lock_mode());
-        match path.lock_directly(context, request).await? {
+        match path
+            .lock_directly(context, request, self.column_use())
+            .await?
+        {
             None if !self.is_row_wise => {
-                Box::pin(path.find_and_lock(context, self.lock_mode(), None)).await
+                Box::pin(path.find_and_lock(context, self.lock_mode(), None, self.column_use()))
+                    .await
             }
             rows => Ok(rows),
         }
@@ -245,11 +258,19 @@ impl Modify {
                 self.filter.as_ref(),
                 batch,
                 LockRequest::blocking(self.lock_mode()),
+                self.column_use(),
             )
             .await?;
             self.change(context, locked, target, returning).await?;
         }
         Ok(())
+    }
+
+    fn column_use(&self) -> ColumnUse<'_> {
+        ColumnUse::Change {
+            read: &self.read,
+            assigned: &self.assigned,
+        }
     }
 
     fn lock_mode(&self) -> LockMode {

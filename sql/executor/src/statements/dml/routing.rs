@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use sql_storage::View;
 use sql_types::internal::{Datum, Result};
 
 use super::deferred::verify_written;
@@ -11,6 +12,7 @@ use super::{Writer, format_values};
 use crate::catalog::partitions::{Partitions, convert};
 use crate::catalog::rules::Rules;
 use crate::evaluation::Context;
+use crate::evaluation::large_values::ColumnUse;
 use crate::foundation::{Row, layout};
 
 impl Context {
@@ -111,6 +113,21 @@ impl Writer {
                 old: Some(self.copy_of(row)?),
                 new: None,
             });
+        }
+        // The copies have large values of their own, whose chunks only their stored rows name.
+        let copies = changes.iter().flat_map(|change| &change.old);
+        let keys = Vec::from_iter(copies.map(|copy| copy.key.clone()));
+        let stored = self.context.transaction().get(&keys, View::Latest).await?;
+        let table = &self.rules.table;
+        for (key, value) in keys.iter().zip(stored) {
+            let Some(value) = value else { continue };
+            let uses = ColumnUse::Change {
+                read: &[],
+                assigned: &[],
+            };
+            self.context
+                .decode_locked_row(table, table, (key, &value), uses)
+                .await?;
         }
         self.write(&changes).await
     }

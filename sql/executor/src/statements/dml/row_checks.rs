@@ -1,6 +1,6 @@
 //! Computes the generated columns of a row, and checks the constraints that concern only that row.
 
-use sql_planner::metadata::{Column, Table};
+use sql_planner::metadata::Table;
 use sql_types::internal::{Datum, Error, Result, Type};
 
 use crate::catalog::rules::Rules;
@@ -58,8 +58,9 @@ impl Rules {
         let table = &*self.table;
         let reject = |error| Err(self.rejection(context, row, error));
         let relation = &table.name;
-        for (Column { name, not_null, .. }, value) in table.columns.iter().zip(row) {
-            if *not_null && value.is_null() {
+        for (position, (column, value)) in table.columns.iter().zip(row).enumerate() {
+            if column.not_null && value.is_null() && !context.is_unread(table, row, position) {
+                let name = &column.name;
                 let error = error!(
                     NOT_NULL_VIOLATION,
                     "null value in column \"{name}\" of relation \"{relation}\" violates not-null \
@@ -96,12 +97,14 @@ impl Rules {
     }
 
     fn rejection(&self, context: &Context, row: &[Datum], error: Error) -> Error {
-        let values = format_values(
-            context,
-            self.table
-                .visible_columns()
-                .map(|(position, column)| (&row[position], column.ty)),
-        );
+        let values = self.table.visible_columns().map(|(position, column)| {
+            if context.is_unread(&self.table, row, position) {
+                "...".to_owned()
+            } else {
+                format_values(context, std::iter::once((&row[position], column.ty)))
+            }
+        });
+        let values = Vec::from_iter(values).join(", ");
         context.violation(
             error,
             &self.table,

@@ -317,11 +317,8 @@ impl Target {
             self.writer(rules).claimed.clear();
             let table = &rules.table;
             let key = layout::row_key(&rules.table, old)?;
-            let encoded = |row: &[Datum]| layout::encode_row(table, row, &mut Vec::new());
             let is_same = match self.context.transaction().own_write(&key) {
-                Some(Some(value)) => {
-                    encoded(&layout::decode_row(table, &key, &value, |_| true)?) == encoded(old)
-                }
+                Some(Some(value)) => self.context.is_locked_version(table, (&key, &value), old)?,
                 written => written.is_none(),
             };
             if !is_same {

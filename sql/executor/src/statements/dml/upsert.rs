@@ -15,6 +15,7 @@ use super::{Returning, Target, Writer, assign, concurrent_update};
 use crate::catalog::partitions::{convert, translate};
 use crate::catalog::rules::{BoundIndex, Rules};
 use crate::evaluation::Context;
+use crate::evaluation::large_values::ColumnUse;
 use crate::evaluation::restart::restart;
 use crate::foundation::{layout, lock};
 use crate::statements::ddl::find_constraint;
@@ -116,12 +117,16 @@ impl<'a> Upsert<'a> {
             );
             let writer = target.writer(rules);
             writer.claim(vec![key.clone()]).await?;
-            let old = layout::decode_row(
-                &rules.table,
-                &key,
-                visible_value(writer, &key)?.ok_or_else(restart)?,
-                |_| true,
-            )?;
+            let value = visible_value(writer, &key)?.ok_or_else(restart)?;
+            let old = context
+                .decode_locked_row(
+                    &named.table,
+                    &rules.table,
+                    (&key, value),
+                    ColumnUse::ChangeAll,
+                )
+                .await?
+                .ok_or_else(restart)?;
             let mut excluded = proposed.row.clone();
             excluded[rules.table.key_position()] = proposed.key[..].into();
             let both = [old, excluded]

@@ -25,9 +25,11 @@ use sql_types::internal::{Datum, Result, Type};
 
 use super::concurrent_update;
 use super::deferred::verify_written;
+use super::large_values::{Replaced, store_row};
 use crate::catalog::rules::{BoundIndex, ColumnDefault, IndexEntry, Rules};
 use crate::evaluation::Context;
 use crate::evaluation::statement_state::KeyChanges;
+use crate::foundation::layout::large::PLAIN_BYTES_MAX;
 use crate::foundation::{Row, layout, lock};
 
 /// One version of a row, with the keys under which it is stored.
@@ -272,7 +274,38 @@ impl Writer {
             Box::pin(self.context.transaction().lock_vacant_keys(&mut added)).await?;
         }
         self.claim_new(added).await?;
-        changes.iter().try_for_each(|change| self.apply(change))
+        for change in changes {
+            let stored = self.encode(change).await?;
+            self.apply(change, stored)?;
+        }
+        Ok(())
+    }
+
+    /// The stored form of the new row, if there is one. It also writes and deletes the chunks of
+    /// large values.
+    async fn encode(&mut self, change: &Change) -> Result<Option<Bytes>> {
+        let context = &*self.context;
+        let table = &*self.rules.table;
+        let mut old = change
+            .old
+            .as_ref()
+            .map_or_else(Replaced::default, |old| Replaced {
+                row: &old.row,
+                values: context.old_values.take(&old.key),
+            });
+        let mut stored = None;
+        if let Some(new) = &change.new {
+            layout::write_row(table, &new.row, &mut self.buffer);
+            stored = Some(
+                if self.buffer.len() <= PLAIN_BYTES_MAX && old.values.is_empty() {
+                    Bytes::copy_from_slice(&self.buffer)
+                } else {
+                    Box::pin(store_row(context, table, &self.buffer, &mut old)).await?
+                },
+            );
+        }
+        old.delete_chunks(context, table)?;
+        Ok(stored)
     }
 
     fn apply_entry(
@@ -338,7 +371,7 @@ impl Writer {
         Ok(())
     }
 
-    fn apply(&mut self, change: &Change) -> Result<()> {
+    fn apply(&mut self, change: &Change, stored: Option<Bytes>) -> Result<()> {
         let rules = self.rules.clone();
         let has_moved = change.has_moved();
         for (position, index) in rules.indexes.iter().enumerate() {
@@ -353,8 +386,7 @@ impl Writer {
                     .transaction()
                     .place_row(change.old.as_ref().map(|old| &old.key), &new.key);
             }
-            let value = layout::encode_row(&rules.table, &new.row, &mut self.buffer);
-            self.store(&new.key, Some(value))?;
+            self.store(&new.key, stored)?;
             self.last_key = Some(new.key.clone());
         }
         if let Some(compound) = self.context.compound.get() {

@@ -16,6 +16,7 @@ use sql_types::internal::{Result, vector_elements};
 
 use crate::catalog::rules::BoundIndex;
 use crate::evaluation::Context;
+use crate::evaluation::large_values::RowSource;
 use crate::evaluation::query::scan::BATCH_ROWS;
 use crate::foundation::layout;
 
@@ -121,6 +122,7 @@ impl Graph {
     ) -> Result<()> {
         let transaction = context.transaction();
         let wanted = index.wanted_columns(table);
+        let is_wanted = |column: usize| wanted[column];
         while !self.unread.is_empty() {
             context.check_interrupt()?;
             let entries = Vec::from_iter(self.unread.iter().take(BATCH_ROWS).cloned());
@@ -130,9 +132,16 @@ impl Graph {
                 .get_committed(&row_keys, View::Statement)
                 .await?;
             for (position, entry) in entries.iter().enumerate() {
-                if let (Some(_), Some(row)) = (&stored[position], &rows[position]) {
-                    let key = &row_keys[position];
-                    let row = layout::decode_row(table, key, row, |column| wanted[column])?;
+                if let (Some(_), Some(row)) = (&stored[position], &rows[position])
+                    && let Some(row) = context
+                        .read_row(
+                            table,
+                            (&row_keys[position], row),
+                            RowSource::Committed,
+                            &is_wanted,
+                        )
+                        .await?
+                {
                     let vector = index.keys[0].eval(&row, &context.eval())?;
                     self.insert(entry, vector_elements(&vector).collect());
                 } else {

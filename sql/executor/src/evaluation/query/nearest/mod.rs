@@ -20,6 +20,7 @@ use super::access::AccessPath;
 use super::scan::{BATCH_ROWS, Cursor};
 use crate::catalog::rules::BoundIndex;
 use crate::evaluation::Context;
+use crate::evaluation::large_values::RowSource;
 use crate::foundation::offload::leave_io_thread;
 use crate::foundation::{Row, layout};
 
@@ -143,7 +144,10 @@ impl NearestRows {
             let values = context.transaction().get(keys, View::Statement).await?;
             for (key, value) in keys.iter().zip(values) {
                 let Some(value) = value else { continue };
-                let row = layout::decode_row(path.table(), key, &value, |at| path.wanted[at])?;
+                let wanted = |position: usize| path.wanted[position];
+                let row =
+                    context.read_row(path.table(), (key, &value), RowSource::STATEMENT, &wanted);
+                let Some(row) = row.await? else { continue };
                 if context.passes(path.filter.as_ref(), &row).await? {
                     self.rank(context, search, row, ranking).await?;
                 }

@@ -12,6 +12,7 @@ use sql_types::Result;
 
 use super::build::duplicate_error;
 use crate::catalog::rules::BoundIndex;
+use crate::evaluation::large_values::RowSource;
 use crate::evaluation::{Context, Scope};
 use crate::foundation::{Row, layout};
 
@@ -135,7 +136,9 @@ impl Backfill {
                 continue;
             }
             let Some(value) = locked.value else { continue };
-            let row = layout::decode_row(table, &key, &value, |position| wanted[position])?;
+            let is_wanted = |position: usize| wanted[position];
+            let row = context.read_row(table, (&key, &value), RowSource::Lock, &is_wanted);
+            let Some(row) = row.await? else { continue };
             match index.entry(context, &row, &key)? {
                 Some(entry) if entry.unique => unique.push((key, row, entry.key)),
                 Some(entry) if index.has_terms() => {

@@ -10,6 +10,7 @@ use sql_types::internal::{Datum, Error, Result, sqlstate};
 
 use crate::catalog::rules::BoundIndex;
 use crate::evaluation::Context;
+use crate::evaluation::large_values::{RowSource, expansion_batches};
 use crate::foundation::layout;
 use crate::statements::ddl::Editor;
 use crate::statements::dml;
@@ -49,6 +50,7 @@ impl Editor {
         let context = &*self.context;
         let index = BoundIndex::new(&self.catalog(), table, index, options)?;
         let wanted = index.wanted_columns(table);
+        let is_wanted = |position: usize| wanted[position];
         let mut entries = Entries::default();
         let mut budget = context.budget();
         let positions =
@@ -63,16 +65,19 @@ impl Editor {
         );
         while let Some(page) = scan.next_packed_page().await? {
             context.check_interrupt()?;
-            for (key, value) in page.rows() {
-                layout::decode_columns(table, value, &positions, &mut row)?;
-                if wanted[table.key_position()] {
-                    row[table.key_position()] = key.into();
-                }
-                entries.add(context, table, &index, key, &row)?;
-                if let Some(excess) = (entries.rows.bytes() + entries.deferrable_keys.bytes())
-                    .checked_sub(budget.bytes())
-                {
-                    budget.charge_bytes(excess + RESERVED_BYTES)?;
+            for batch in expansion_batches(&Vec::from_iter(page.rows())) {
+                let expanded = context.expand_rows(table, batch, RowSource::LATEST, &is_wanted);
+                for (key, value) in expanded.await? {
+                    layout::decode_columns(table, &value, &positions, &mut row)?;
+                    if wanted[table.key_position()] {
+                        row[table.key_position()] = key.into();
+                    }
+                    entries.add(context, table, &index, key, &row)?;
+                    if let Some(excess) = (entries.rows.bytes() + entries.deferrable_keys.bytes())
+                        .checked_sub(budget.bytes())
+                    {
+                        budget.charge_bytes(excess + RESERVED_BYTES)?;
+                    }
                 }
                 for rows in [&mut entries.rows, &mut entries.deferrable_keys] {
                     rows.spill_if_full(context.memory(), context)?;
@@ -87,12 +92,9 @@ impl Editor {
                 .await?
                 .remove(0)
                 .unwrap_or_default();
-            return Err(duplicate_error(
-                context,
-                table,
-                &index,
-                &layout::decode_row(table, &key, &value, |_| true)?,
-            ));
+            let stored = context.read_row(table, (&key, &value), RowSource::LATEST, &is_wanted);
+            let duplicate = stored.await?.unwrap_or(row);
+            return Err(duplicate_error(context, table, &index, &duplicate));
         }
         drop(budget);
         self.transaction()

@@ -21,6 +21,7 @@ use sql_types::Result;
 
 use super::route;
 use crate::catalog::Catalog;
+use crate::evaluation::large_values::RowSource;
 use crate::evaluation::query::scan::BATCH_ROWS;
 use crate::evaluation::{Context, Scope};
 use crate::foundation::Row;
@@ -219,7 +220,10 @@ impl Copier<'_> {
         let mut rows = Vec::new();
         for (key, value) in keys.iter().zip(values) {
             if let Some(value) = value {
-                rows.push(layout::decode_row(self.source, key, &value, |_| true)?);
+                let context = &snapshot.context;
+                let row =
+                    context.read_row(self.source, (key, &value), RowSource::STATEMENT, &|_| true);
+                rows.extend(row.await?);
             }
         }
         Ok(rows)
