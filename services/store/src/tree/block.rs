@@ -234,7 +234,7 @@ impl Builder {
         self.count += 1;
     }
 
-    /// Appends `rest`, and cuts the postings into as few blocks of equal length as the limits allow.
+    /// Appends `rest`, and cuts the postings into as few equal blocks as the limits allow.
     pub(super) fn finish(mut self, rest: Option<Cursor<'_>>) -> Vec<OwnedRow> {
         if let Some(rest) = rest {
             self.push(&rest.posting);
