@@ -190,7 +190,7 @@ def queries_are_limited() -> None:
         connection.execute("set temp_file_limit = '40MB'")
         for sql in SPILLING:
             assert (actual := outcome(connection, sql)) == "53400", (sql, actual)
-        copies = ", ".join("t" * 300)
+        copies = ", ".join("t" * 600)
         assert (
             outcome(
                 connection,

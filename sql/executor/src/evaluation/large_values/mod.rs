@@ -28,7 +28,7 @@ const FETCHED_CHUNKS: usize = 32;
 
 /// A storage key, and the row that it has.
 pub(crate) type StoredRow<'a> = (&'a [u8], &'a [u8]);
-/// Tells by position whether a column is read.
+/// Whether the column at a position is read.
 pub(crate) type Wanted<'a> = &'a (dyn Fn(usize) -> bool + Sync);
 
 /// How a row was read. Its chunks must be read in the same way.
