@@ -115,8 +115,8 @@ const COMMANDS: &[Command] = &[
         "O(1)"
     ),
     command!(
-        Command::write("sql.finish", 8, two_phase::finish).allow_oom(),
-        " timestamp",
+        Command::write("sql.finish", -8, two_phase::finish).allow_oom(),
+        " timestamp [NOSYNC]",
         "Applies or discards a prepared transaction.",
         "O(log N) per operation"
     ),

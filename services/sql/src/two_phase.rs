@@ -197,10 +197,15 @@ fn optional_timestamp(args: &mut Args<'_>) -> Result<Option<Timestamp>> {
 
 /// `SQL.FINISH` is step 5. It commits a prepared transaction at a timestamp, or with 0 aborts it.
 /// Any client may send it, any number of times.
+///
+/// With `NOSYNC` it shares the next sync of the WAL, and its reply does not wait for that. Before
+/// the decision is deleted, a request without it must then succeed in the same epoch.
 pub(crate) fn finish(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
     let request = Request::parse(ctx, args)?;
     let id = request.id;
     let committed_at = optional_timestamp(args)?;
+    let needs_sync = !args.keyword("NOSYNC");
+    args.finish()?;
     match (state(ctx).pending.phase_of(id), committed_at) {
         (Some(Phase::Logged), Some(timestamp)) => commit_logged(ctx, id, timestamp)?,
         (Some(Phase::Marked | Phase::Logged), None) => {
@@ -212,6 +217,9 @@ pub(crate) fn finish(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value
         (Some(Phase::Applying(_)), _) => {}
         // Nothing is logged to apply: it has been finished already, or was never decided here.
         (None, _) | (Some(Phase::Marked), Some(_)) => pending::end_transaction(ctx, id),
+    }
+    if !needs_sync {
+        return request.reply(ctx, Value::Null);
     }
     // The primary deletes its decision once all stores have replied, so none may be in doubt again
     // after a leader change.

@@ -2,7 +2,7 @@
 
 use crate::link::{Delivery, Link, Target};
 use crate::resp::{Args, Reply};
-use crate::{Config, Worker, lock};
+use crate::{Config, Place, Worker, lock};
 use sql_types::Result;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -34,6 +34,12 @@ impl TransactionId {
             number: number.unsigned()?,
         })
     }
+}
+
+pub(crate) struct UnsyncedCommit {
+    pub(crate) id: TransactionId,
+    /// Each store, with the epoch in which it has applied the commit.
+    pub(crate) stores: Vec<(Place, u64)>,
 }
 
 /// What a request states about its transaction. Zero means none yet.
@@ -80,6 +86,8 @@ pub(crate) struct Store {
     /// The commits that all their stores have applied. The next sweep deletes their decisions from
     /// this store, their primary.
     pub(crate) finished_commits: Mutex<Vec<TransactionId>>,
+    /// Those whose stores have applied them without a sync. The next sweep confirms them.
+    pub(crate) unsynced_commits: Mutex<Vec<UnsyncedCommit>>,
     /// Where it was last found, and when.
     pub(crate) worker: Mutex<Option<(tokio::time::Instant, Worker)>>,
     known: Mutex<KnownState>,
@@ -110,6 +118,7 @@ impl Store {
             link,
             renewal_link,
             finished_commits: Mutex::default(),
+            unsynced_commits: Mutex::default(),
             worker: Mutex::default(),
             known: Mutex::default(),
             has_new_epoch: has_new_epoch.clone(),

@@ -20,11 +20,13 @@
 use super::Database;
 use crate::link::{Delivery, PENDING};
 use crate::resp::{Args, Reply, malformed};
-use crate::store::{BLOCK_MS, Position, Request, TransactionId};
+use crate::store::{BLOCK_MS, Position, Request, Response, TransactionId, UnsyncedCommit};
 use crate::{Place, lock};
 use futures::future::join_all;
 use sql_types::{Error, Result};
+use std::collections::BTreeSet;
 
+const ANY_EPOCH: u64 = 0;
 /// One blocked request's wait.
 const COORDINATOR_GRACE_MS: u64 = BLOCK_MS;
 const DECISION_TIMEOUT_MS: u64 = 5000;
@@ -114,8 +116,51 @@ impl Database {
         reply.optional(Outcome::parse)
     }
 
-    /// Gives all written stores the outcome.
+    /// Gives all written stores the outcome of this process's own transaction. Applying a commit
+    /// needs no sync of its own, because a store that loses it is only in doubt again.
     pub(crate) async fn finish(
+        &self,
+        id: TransactionId,
+        primary: Place,
+        places: &[Place],
+        outcome: Outcome,
+    ) {
+        if outcome == Outcome::Aborted || !self.is_level_6() {
+            return self.finish_durably(id, primary, places, outcome).await;
+        }
+        let args = outcome.to_args().arg("NOSYNC");
+        let requests = places.iter().map(|&place| {
+            let response = self.send_for(id, place, ANY_EPOCH, "SQL.FINISH", &args);
+            async move { Some((place, response.await.ok()??.position.epoch)) }
+        });
+        // After a failure, a sweep tries again.
+        if let Some(stores) = join_all(requests).await.into_iter().collect() {
+            lock(&self.store(primary).unsynced_commits).push(UnsyncedCommit { id, stores });
+        }
+    }
+
+    /// Lets the next sweep delete the decisions whose stores still have what they applied, and have
+    /// now made it durable. A sweep finishes the others again once they are old.
+    pub(super) async fn confirm_unsynced_commits(&self, primary: Place) {
+        let store = self.store(primary);
+        let commits = std::mem::take(&mut *lock(&store.unsynced_commits));
+        let stores = BTreeSet::from_iter(commits.iter().flat_map(|commit| &commit.stores));
+        // No transaction has this number, so the request only syncs.
+        let nobody = self.id(0);
+        let args = Outcome::Aborted.to_args();
+        let requests = stores.into_iter().map(|&(place, epoch)| {
+            let response = self.send_for(nobody, place, epoch, "SQL.FINISH", &args);
+            async move { response.await.is_ok().then_some((place, epoch)) }
+        });
+        let synced = BTreeSet::from_iter(join_all(requests).await.into_iter().flatten());
+        let is_durable =
+            |commit: &&UnsyncedCommit| commit.stores.iter().all(|own| synced.contains(own));
+        lock(&store.finished_commits)
+            .extend(commits.iter().filter(is_durable).map(|commit| commit.id));
+    }
+
+    /// Gives all written stores the outcome of any transaction.
+    pub(super) async fn finish_durably(
         &self,
         id: TransactionId,
         primary: Place,
@@ -143,6 +188,18 @@ impl Database {
         command: &str,
         args: &Args,
     ) -> Result<Reply> {
+        let response = self.send_for(id, place, ANY_EPOCH, command, args).await?;
+        Ok(response.map_or(Reply::Null, |response| response.result))
+    }
+
+    async fn send_for(
+        &self,
+        id: TransactionId,
+        place: Place,
+        epoch: u64,
+        command: &str,
+        args: &Args,
+    ) -> Result<Option<Response>> {
         let store = self.store(place);
         // It is the only one that blocks, which it must not do on a shared connection.
         let delivery = if command == "SQL.SYNC" {
@@ -152,6 +209,7 @@ impl Database {
         };
         let position = Position {
             transaction: id.number,
+            epoch,
             ..Position::default()
         };
         let request = Request {
@@ -161,8 +219,7 @@ impl Database {
             args,
             delivery,
         };
-        let response = store.send(&store.link, request).await?;
-        Ok(response.map_or(Reply::Null, |response| response.result))
+        store.send(&store.link, request).await
     }
 }
 

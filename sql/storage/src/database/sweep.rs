@@ -1,8 +1,8 @@
 //! A background task for each store of a distributed database, which ends the two-phase commits
 //! that no request has met.
 //!
-//! Once a second, `SQL.SWEEP` deletes the decisions that this process has seen all stores apply,
-//! and returns two lists:
+//! Once a second, `SQL.SWEEP` deletes the decisions that this process has seen all stores apply
+//! durably, and returns two lists:
 //!
 //! - The transactions that are in doubt in this store. They are [resolved](super::resolution).
 //! - The old decisions of which this store is the primary. Their coordinator has crashed, or could
@@ -63,6 +63,7 @@ impl Database {
         let resolved = join_all(in_doubt.map(|item| self.resolve_listed(place, item))).await;
         let abandoned = abandoned.list()?.into_iter();
         let repeated = join_all(abandoned.map(|item| self.finish_listed(place, item))).await;
+        self.confirm_unsynced_commits(place).await;
         resolved.into_iter().chain(repeated).collect()
     }
 
@@ -94,7 +95,7 @@ impl Database {
             .collect::<Result<Vec<_>>>()?;
         // The list does not wait for a quorum, so the decision in it may not be durable yet.
         if let Some(outcome) = self.outcome(id, primary).await? {
-            self.finish(id, primary, &places, outcome).await;
+            self.finish_durably(id, primary, &places, outcome).await;
         }
         Ok(())
     }
