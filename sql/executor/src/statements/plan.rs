@@ -176,8 +176,7 @@ impl Plan {
         let matches_literals =
             indexes.any(|index| index.predicate.is_some() || index.columns().is_none());
         let is_short = has_plain_input && call.is_none() && operation.is_short();
-        let can_assume =
-            matches!(&operation, Operation::Insert(insert) if insert.expects_new_keys());
+        let can_assume = matches!(&operation, Operation::Insert(insert) if insert.can_assume());
         let is_constant = has_only_plain_constants(statement)
             && bound
                 .columns

@@ -85,11 +85,13 @@ impl Transaction {
     /// Takes them without a request, if the statement is [`super::Assuming`].
     async fn assumed_ids(&self, count: u64) -> Option<u64> {
         let database = &self.0.database;
-        if self.state().assumptions.is_none() || database.is_distributed() {
+        if self.state().assumptions.is_none() {
             return None;
         }
         let mut block = database.id_block().await;
-        if block.unused.end - block.unused.start < count || !self.assume_epoch(block.epoch) {
+        let is_usable = block.unused.end - block.unused.start >= count
+            && (block.is_durable || !database.is_distributed());
+        if !is_usable || !self.assume_epoch(block.epoch) {
             return None;
         }
         block.unused.start += count;

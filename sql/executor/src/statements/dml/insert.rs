@@ -5,6 +5,7 @@ use std::sync::Arc;
 use sql_planner::effects::RowCheck;
 use sql_planner::internal::{Expr, InsertSource, OnConflict};
 use sql_planner::objects::Event;
+use sql_storage::Place;
 use sql_types::internal::{Datum, Result};
 
 use super::upsert::{Upsert, arbiters};
@@ -115,9 +116,11 @@ impl Insert {
             )
     }
 
-    /// Whether a key that is in use is an error, and so rare.
-    pub(crate) fn expects_new_keys(&self) -> bool {
+    /// Whether its keys are usually free, and are known to be in the home store.
+    pub(crate) fn can_assume(&self) -> bool {
         self.upsert.is_none()
+            && self.rules.partitions.is_none()
+            && Place::of_storage(self.rules.table.storage) == Place::HOME
     }
 
     /// For `EXPLAIN`: the table, and the query that supplies the rows.
