@@ -14,8 +14,8 @@
 //! | `FOLLOW prefix` | The rows exist and are in memory | The row of each index entry so far |
 //! | `LOCK mode` | The last rows read are free, and unchanged since the snapshot | |
 //! | `ABSENT key` | The key is free and does not exist | |
-//! | `PRESENT key prefix` | The key exists, and nobody is removing it or its entry's row | |
-//! | `NEXT id expected definition...` | The sequence gives all values, from the expected one | The first |
+//! | `PRESENT key prefix` | The key exists, and neither it nor its row is being removed | |
+//! | `NEXT id expected definition...` | It gives all values, from the expected one | The first |
 //! | `COMMIT staged operation...` | No large commit is being applied | |
 //!
 //! The value of an index entry is its row's key without the table's `prefix`.
@@ -415,7 +415,7 @@ impl Runner {
         !state(ctx).locks.is_blocked(claim)
     }
 
-    /// Returns false if a key that nobody holds is about to go to a waiter.
+    /// Returns false if a key without a holder is about to go to a waiter.
     fn take_locks(&self, ctx: &mut Context<'_>) -> bool {
         self.locks.iter().all(|(key, mode)| {
             let claim = self.claim(ctx, key, *mode);

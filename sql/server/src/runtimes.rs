@@ -1,5 +1,5 @@
-//! The I/O threads. Each has a runtime of its own, and with it its own connections to the engine, so
-//! that a short statement neither wakes another thread nor moves to one.
+//! The I/O threads. Each has a runtime of its own, and with it its own connections to the engine,
+//! so that a short statement neither wakes another thread nor moves to one.
 
 use std::io;
 use std::sync::Arc;

@@ -56,8 +56,8 @@ pub(crate) enum Delivery {
     /// On another shared connection, for `TRY` requests, whose replies wait for neither a lock nor
     /// the WAL.
     Immediate,
-    /// The same request on a connection of its own, which blocks the calling thread. That spares two
-    /// handovers between threads, if the caller is not on one that polls the sockets.
+    /// The same request on a connection of its own, which blocks the calling thread. That spares
+    /// two handovers between threads, if the caller is not on one that polls the sockets.
     Direct,
     /// On a third shared connection, for commits that wait only for the WAL. It is not repeated if
     /// it may have run.

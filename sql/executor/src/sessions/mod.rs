@@ -282,8 +282,8 @@ impl Session {
 
     /// Like [`Self::prepare`], for a statement that is executed next and has a cached plan. It
     /// leaves the check of the catalog to that execution. If the description then turns out to be
-    /// [outdated](Self::is_outdated_description), nothing has happened, and the caller must withdraw it
-    /// and prepare the statement again.
+    /// [outdated](Self::is_outdated_description), nothing has happened, and the caller must
+    /// withdraw it and prepare the statement again.
     pub fn prepare_unchecked(
         &mut self,
         sql: &str,

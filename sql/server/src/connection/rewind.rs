@@ -1,9 +1,9 @@
 //! Lets a `Parse` share its check of the catalog with the `Execute` that has arrived with it.
 //!
 //! Many drivers send `Parse`, `Bind`, `Describe` and `Execute` for every statement. The first three
-//! are answered from the cached plan, and the replies are held back. If the definitions have changed
-//! meanwhile, the connection withdraws the replies and handles the same messages again, this time
-//! with a check.
+//! are answered from the cached plan, and the replies are held back. If the definitions have
+//! changed meanwhile, the connection withdraws the replies and handles the same messages again,
+//! this time with a check.
 
 use super::SHORT_MESSAGE_BYTES;
 use crate::wire::Wire;
@@ -86,8 +86,8 @@ impl Rewind {
     }
 }
 
-/// The size of the messages that bind, describe and execute the unnamed statement, if `input` starts
-/// with them.
+/// The size of the messages that bind, describe and execute the unnamed statement, if `input`
+/// starts with them.
 fn execution_bytes(input: &[u8]) -> Option<usize> {
     const UNNAMED_PORTAL_AND_STATEMENT: &[u8] = b"\0\0";
     const UNNAMED_PORTAL_TO_ITS_END: &[u8] = b"\0\0\0\0\0";

@@ -1,5 +1,5 @@
 //! Finds a few rows through an index and locks them in the same request. That is the usual case of
-//! [`super::rows`], in which nobody else holds or has changed them, so there is nothing to recheck.
+//! [`super::rows`], in which they are free and unchanged, so there is nothing to recheck.
 
 use std::sync::Arc;
 

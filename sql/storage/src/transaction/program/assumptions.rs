@@ -1,8 +1,9 @@
 //! Lets an insert run without I/O, and confirms what it has assumed in one request.
 //!
 //! Nearly every insert finds that its keys are free and that the rows that it references exist. It
-//! can also tell the next values of its sequences, if no other process uses them. While a statement
-//! is [`Assuming`], such requests get the usual answer at once and become steps of a program.
+//! can also predict the next values of its sequences, if no other process uses them. While a
+//! statement is [`Assuming`], such requests get the usual answer at once and become steps of a
+//! program.
 //!
 //! If a step does not hold, or the statement needs any other request, it fails as it does with a
 //! [stale catalog](crate::is_stale_catalog). The caller runs it again without assumptions, so waits
