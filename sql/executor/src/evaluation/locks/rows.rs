@@ -55,6 +55,10 @@ impl LockRequest {
         Self { mode, wait }
     }
 
+    pub(crate) fn mode(self) -> LockMode {
+        self.mode
+    }
+
     /// For a clause such as `FOR SHARE NOWAIT`.
     pub(crate) fn of_clause(strength: LockStrength, wait: sql_planner::LockWait) -> Self {
         let mode = match strength {

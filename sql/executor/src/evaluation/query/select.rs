@@ -547,18 +547,7 @@ impl Execution {
                 let mut rows = Box::pin(path.lock_directly(context, request, uses)).await?;
                 if rows.is_none() && !self.is_row_wise && !select.needs_sort() {
                     let limit = stops_early.then_some(needed);
-                    let mode = match query.lock.as_ref().map(|lock| lock.strength) {
-                        Some(sql_planner::locking::LockStrength::KeyShare) => {
-                            sql_storage::LockMode::KeyShare
-                        }
-                        Some(sql_planner::locking::LockStrength::Share) => {
-                            sql_storage::LockMode::Share
-                        }
-                        Some(sql_planner::locking::LockStrength::NoKeyUpdate) => {
-                            sql_storage::LockMode::NoKeyUpdate
-                        }
-                        _ => sql_storage::LockMode::Update,
-                    };
+                    let mode = request.mode();
                     rows = Box::pin(path.find_and_lock(context, mode, limit, uses)).await?;
                 }
                 if let Some(rows) = rows {

@@ -1,7 +1,7 @@
 //! Copies the rows of a partition that is being split, while its writers continue.
 //!
 //! The statement's own transaction changes only the catalog. Short transactions of their own fill
-//! the new storage, which nobody else knows of yet:
+//! the new storage, which no other session knows of yet:
 //!
 //! 1. They copy the rows of one snapshot.
 //! 2. They apply the differences to a newer snapshot, until few are left.
