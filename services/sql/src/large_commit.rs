@@ -140,7 +140,7 @@ impl LargeCommit {
         self.ranges.is_none()
     }
 
-    fn holds(&self, key: &[u8]) -> bool {
+    pub(crate) fn holds(&self, key: &[u8]) -> bool {
         let Some(ranges) = &self.ranges else {
             return true;
         };

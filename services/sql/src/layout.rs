@@ -28,6 +28,8 @@ use store::{Args, Context, KeyRange, Result, Signal};
 
 /// The versioned key whose value is the catalog version, or if that is empty, whose revision is.
 pub(crate) const CATALOG: &[u8] = b"";
+/// The prefix of the versioned keys that define tables.
+pub(crate) const DEFINITIONS: &[u8] = &[0; 4];
 /// A versioned key that is written and deleted at once, to advance the revision.
 pub(crate) const SCRATCH: &[u8] = &[0];
 

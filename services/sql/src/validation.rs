@@ -14,6 +14,9 @@
 //! that is validated second finds the [footprint](footprints) of the other, and fails. If
 //! footprints may be missing, any overwriter is a conflict.
 //!
+//! An overwriter that has changed the definition of a table is always a conflict. Later writers of
+//! that table may use other keys than those that were read, and would miss the footprint.
+//!
 //! In a two-phase commit, each store that was read reports its earliest overwriter. If there is
 //! one, the coordinator then validates the transaction as a [`Role::Pivot`] in each written store.
 //! A store checks and records in one step, so two concurrent commits cannot miss each other.
@@ -27,13 +30,14 @@ pub(crate) use self::footprints::Footprints;
 use self::footprints::{Time, UNTIL_APPLIED};
 pub(crate) use self::ranges::Ranges;
 use crate::home;
+use crate::layout::DEFINITIONS;
 use crate::operation::Operation;
 use crate::pending::Phase;
 use crate::request::Request;
 use crate::state::state;
 use crate::timeline::{Timestamp, Visible};
 use store::limits::SCAN_KEYS_MAX;
-use store::{Args, Context, Error, Result, Revision, Value, array};
+use store::{Args, Context, Error, KeyRange, Result, Revision, Value, array};
 
 /// How a serializable transaction takes part. A client states this from feature level 6. Without
 /// it, any overwriter is a conflict, and no footprint is recorded.
@@ -210,6 +214,13 @@ fn writes_of(ctx: &mut Context<'_>, request: &Request, operations: &[Operation<'
     }
 }
 
+/// A change of something that a transaction has read.
+#[derive(PartialEq)]
+struct Overwrite {
+    revision: Revision,
+    is_definition: bool,
+}
+
 /// The search for the commits that one transaction's reads have missed.
 struct Search<'a> {
     request: &'a Request,
@@ -262,6 +273,9 @@ impl Search<'_> {
         for (id, pending) in state(ctx).pending.iter() {
             let is_visible = matches!(pending.phase, Phase::Applying(at) if at <= self.snapshot);
             if id != self.request.id && !is_visible && pending.writes.overlaps(self.reads) {
+                if pending.writes_within(&KeyRange::prefix(DEFINITIONS)) {
+                    return Err(conflict());
+                }
                 note(pending.after + 1);
             }
         }
@@ -269,15 +283,25 @@ impl Search<'_> {
         // revisions.
         for large in state(ctx).applied.in_progress_at(self.visible.base) {
             if large.overlaps_any(self.reads) {
+                if large.holds(DEFINITIONS) {
+                    return Err(conflict());
+                }
                 note(earliest);
             }
         }
 
         let (revisions, stopped_at) = self.overwriting_revisions(ctx)?;
-        for revision in revisions {
+        for Overwrite {
+            revision,
+            is_definition,
+        } in revisions
+        {
             let timestamp = state(ctx).timeline.timestamp_of(revision);
             // The parts of a commit that the snapshot sees may be applied after it was taken.
             if timestamp.is_none_or(|timestamp| timestamp > self.snapshot) {
+                if is_definition {
+                    return Err(conflict());
+                }
                 note(timestamp.unwrap_or(revision));
             }
         }
@@ -288,7 +312,7 @@ impl Search<'_> {
     fn overwriting_revisions(
         &self,
         ctx: &Context<'_>,
-    ) -> Result<(Vec<Revision>, Option<Revision>)> {
+    ) -> Result<(Vec<Overwrite>, Option<Revision>)> {
         let mut revisions = Vec::new();
         let mut previous = self.visible.base;
         for (examined, change) in ctx.changes(self.visible.base + 1)?.enumerate() {
@@ -296,8 +320,12 @@ impl Search<'_> {
             if examined >= SCAN_KEYS_MAX && change.revision > previous {
                 return Ok((revisions, Some(previous)));
             }
-            if revisions.last() != Some(&change.revision) && self.reads.contains(change.key) {
-                revisions.push(change.revision);
+            let overwrite = Overwrite {
+                revision: change.revision,
+                is_definition: change.key.starts_with(DEFINITIONS),
+            };
+            if revisions.last() != Some(&overwrite) && self.reads.contains(change.key) {
+                revisions.push(overwrite);
             }
             previous = change.revision;
         }

@@ -28,6 +28,14 @@ fn one_overwritten_read_is_no_conflict_but_write_skew_is() {
 }
 
 #[test]
+fn an_overwritten_definition_is_a_conflict() {
+    let mut db = Database::new();
+    db.write("PUT \0\0\0\0t altered");
+    let request = "commit BLOCK 0 0 0 SERIAL WRITER 2 0 READ \0\0\0\0t \0\0\0\0u PUT b 2";
+    assert_eq!(db.run(1, 2, request), "CONFLICT");
+}
+
+#[test]
 fn a_read_only_transaction_conflicts_only_if_it_sees_the_overwriter() {
     for (reader_snapshot, is_safe) in [(2, true), (3, false)] {
         for is_reader_first in [false, true] {
