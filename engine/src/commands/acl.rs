@@ -367,6 +367,8 @@ fn is_level_6(name: &str) -> bool {
                 | "connector"
                 | "increx"
                 | "json.numpowby"
+                | "sql.run"
+                | "sql.run_ro"
                 | "xcfgset"
                 | "xidmprecord"
                 | "xnack"

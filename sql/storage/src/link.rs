@@ -86,6 +86,14 @@ impl Delivery {
     }
 }
 
+/// What is known of the feature level that a request needs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Level {
+    MayBeLower,
+    /// The cluster has it. A group that refuses the request is about to learn of that.
+    Reached,
+}
+
 type Call = (Bytes, oneshot::Sender<Reply>);
 
 /// A shared connection.
@@ -130,6 +138,16 @@ impl Link {
 
     /// Sends requests in turn on one connection, stops at an error, and returns the last reply.
     pub(crate) async fn call(&self, requests: &[Bytes], delivery: Delivery) -> Result<Reply> {
+        self.call_at_level(requests, delivery, Level::MayBeLower)
+            .await
+    }
+
+    pub(crate) async fn call_at_level(
+        &self,
+        requests: &[Bytes],
+        delivery: Delivery,
+        level: Level,
+    ) -> Result<Reply> {
         let mut first_failure = None;
         loop {
             let mut is_sent = false;
@@ -150,7 +168,7 @@ impl Link {
                 .unwrap_or_else(|late| Err(late.into())),
             };
             let cause = match result {
-                Ok(Reply::Error(error)) if self.should_retry(&error) => error,
+                Ok(Reply::Error(error)) if self.should_retry(&error, level) => error,
                 Ok(Reply::Error(error)) => return Err(translate(&error)),
                 Ok(reply) => return Ok(reply),
                 Err(_) if is_sent && !delivery.may_repeat() => {
@@ -187,11 +205,15 @@ impl Link {
     }
 
     /// These errors mean that the request did not run.
-    fn should_retry(&self, error: &str) -> bool {
+    fn should_retry(&self, error: &str, level: Level) -> bool {
         if let Some(redirect) = Redirect::parse_moved(error) {
             // A store's slot never changes, so it may be known already.
             _ = self.slot.set(redirect.slot.0);
             return true;
+        }
+        let (prefix, _) = wire::error::split(error);
+        if prefix == "UPGRADE" {
+            return level == Level::Reached;
         }
         match Code::of(error) {
             Code::ReadOnly => self.config.is_replica_set,

@@ -1,6 +1,6 @@
 //! Sends commands to one store, and remembers what its replies show about its epoch and its WAL.
 
-use crate::link::{Delivery, Link, Target};
+use crate::link::{Delivery, Level, Link, Target};
 use crate::resp::{Args, Reply};
 use crate::{Config, Place, Worker, lock};
 use sql_types::Result;
@@ -159,7 +159,12 @@ impl Store {
             _ if BLOCKING_COMMANDS.contains(&command) => header.arg("BLOCK").number(BLOCK_MS),
             _ => header,
         };
-        link.call(&[header.append(args).request()], delivery)
+        let level = if command == "SQL.RUN" {
+            Level::Reached
+        } else {
+            Level::MayBeLower
+        };
+        link.call_at_level(&[header.append(args).request()], delivery, level)
             .await?
             .optional(|reply| self.read_response(position.transaction, reply))
     }

@@ -315,6 +315,7 @@ const EXEMPT: &[(&[&str], &[&str])] = &[
             "SQL.FORCECOMMIT d 1 # 0 0 0 BLOCK 1 0 0 PUT k# %",
             "SQL.FORCESTAGE d 1 # 0 0 0 0 0 PUT k# %",
             "SQL.LOCK d 1 # 0 0 0 BLOCK 1 0 0 UPDATE WAIT k#",
+            "SQL.RUN d 1 # 0 0 0 0 0 NEXT s ANY 1 1 1 1000000 0 1 ABSENT new#",
             "SQL.SEQUENCE d 1 # 0 0 0 s SET # 1",
             "SQL.STORES d 1 # 0 0 0 BLOCK 1 1",
             "SQL.FINISH d 1 # 0 0 0 0",

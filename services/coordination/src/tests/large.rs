@@ -101,7 +101,7 @@ fn a_large_delete_is_atomic_while_it_is_applied_in_slices() {
         KV.WATCH k11000 FROM 123 PREV => [126 127 [[delete [k11000 "" 0 123 0 0] [k11000 w 112 122 2 1]]]]
         KV.WATCH k PREFIX FROM 122 => [126 123 [[put [k11000 w 112 122 2 1] nil]]]
         KV.WATCH k PREFIX FROM 123 => COMPACTED 124
-        KV.RANGE k PREFIX REV 123 => [126 0 0 [] k10000]"#,
+        KV.RANGE k PREFIX REV 123 => [126 0 0 [] nil]"#,
     );
     let mut keys = event_keys(&mut host, "k PREFIX", 123);
     keys.sort();

@@ -49,6 +49,9 @@ const LEVEL_4: &[&str] = &[
     "sql.sweep",
 ];
 
+/// Those that the release of level 5 does not have.
+const LEVEL_6: &[&str] = &["sql.run"];
+
 const COUNT: usize = {
     let mut count = 0;
     let mut service = 0;
@@ -127,7 +130,9 @@ const fn row(group: &'static str, command: &store::Command) -> Row {
     } else {
         &[]
     })
-    .level(if contains(LEVEL_4, command.name) {
+    .level(if contains(LEVEL_6, command.name) {
+        FeatureLevel::V6
+    } else if contains(LEVEL_4, command.name) {
         FeatureLevel::V4
     } else {
         FeatureLevel::OLDEST
