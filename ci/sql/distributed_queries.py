@@ -130,7 +130,7 @@ class Queries(ThreeGroups):
         self.addCleanup(other.execute, "update sale set seller = null where id = 1")
         self.db.execute("begin isolation level serializable")
         [(before,)] = outcome(self.db, total)
-        other.execute("update sale set seller = 5 where id = 1")
+        other.execute("begin isolation level serializable; select * from nation; update sale set seller = 5 where id = 1; commit")
         self.assertEqual((outcome(self.db, total), outcome(other, total), self.sent(total) > 0), ([(before,)], [(before + 5,)], True))
         self.db.execute("insert into nation values (9, 'new')")
         self.assertEqual(outcome(self.db, "commit"), "40001")

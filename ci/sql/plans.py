@@ -214,7 +214,7 @@ class Cache(Case):
     def test_a_serializable_transaction_depends_on_cached_rows(self) -> None:
         self.create("s")
         self.db.execute("begin isolation level serializable; select sum(n) from s")
-        self.other.execute("update s set n = 0 where id = 7")
+        self.other.execute("begin isolation level serializable; select n from s where id = 8; update s set n = 0 where id = 7; commit")
         self.db.execute("update s set n = 0 where id = 8")
         self.assertEqual(outcome(self.db, "commit"), "40001")
 
