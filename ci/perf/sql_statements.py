@@ -84,7 +84,8 @@ def main() -> None:
     parser.add_argument("--only", choices=WORKLOADS, action="append", help="run this workload (repeatable)")
     options = parser.parse_args()
     os.environ["PGOPTIONS"] = "-c statement_timeout=0"
-    with SqlServer("--durability", "batch", "--threads", "1", binary=options.server) as ours, Postgres("fsync=on", "shared_buffers=1GB") as peer:
+    server = SqlServer("--durability", "batch", "--threads", "1", binary=options.server)
+    with server as ours, Postgres("fsync=on", "shared_buffers=1GB") as peer:
         for endpoint in (ours, peer):
             with endpoint.connect() as connection:
                 connection.execute(SCHEMA)

@@ -3,10 +3,13 @@
 import contextlib
 import random
 import unittest
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from typing import ClassVar
 
 from judge.polling import wait_for
-from judge.sql import Postgres, SqlServer, outcome
+from judge.sql import Connection, Endpoint, Postgres, SqlServer, outcome
 from judge.suite import QUICK, run_classes
 from sql.protocol import SYNC, RawClient, bind, execute, message, parse, query
 
@@ -63,21 +66,25 @@ WRITES = [
     "DELETE FROM tag WHERE post = 4 * ?",
     "SELECT nextval('post_id_seq')",
 ]
-CONTROL = ["BEGIN", "BEGIN ISOLATION LEVEL REPEATABLE READ", "COMMIT", "COMMIT", "ROLLBACK", "SAVEPOINT s", "ROLLBACK TO s", "SET CONSTRAINTS ALL DEFERRED"]
+CONTROL = ["BEGIN", "BEGIN ISOLATION LEVEL REPEATABLE READ", "COMMIT", "COMMIT", "ROLLBACK"]
+CONTROL += ["SAVEPOINT s", "ROLLBACK TO s", "SET CONSTRAINTS ALL DEFERRED"]
 
 
 class Programs(unittest.TestCase):
+    server: ClassVar[SqlServer]
+    reference: ClassVar[Postgres]
+
     @classmethod
-    def setUpClass(cls):
+    def setUpClass(cls) -> None:
         cls.server = cls.enterClassContext(SqlServer("--threads", "2"))
         cls.reference = cls.enterClassContext(Postgres())
 
-    def setUp(self):
+    def setUp(self) -> None:
         self.ours, self.theirs = (self.enterContext(endpoint.connect(prepare_threshold=None)) for endpoint in (self.server, self.reference))
         for connection in (self.ours, self.theirs):
             connection.execute(SCHEMA)
 
-    def requests(self, run):
+    def requests(self, run: Callable[[], object]) -> float:
         """The requests of one execution, once its plan is in use."""
         for _ in range(4):
             run()
@@ -89,10 +96,10 @@ class Programs(unittest.TestCase):
         counted = (line for line in lines if line.startswith("cmdstat_sql.") and not line.startswith("cmdstat_sql.renew"))
         return sum(int(line.split("calls=")[1].split(",")[0]) for line in counted) / 10
 
-    def test_requests_of_each_protocol(self):
+    def test_requests_of_each_protocol(self) -> None:
         raw = self.enterContext(contextlib.closing(RawClient(self.server)))
 
-        def send(*messages):
+        def send(*messages: bytes) -> None:
             raw.socket.sendall(b"".join(messages))
             self.assertNotIn(b"E", dict(raw.replies()))
 
@@ -104,14 +111,14 @@ class Programs(unittest.TestCase):
                 "unnamed": [parse(sql), bind(), message("D", b"P", ""), execute(), SYNC],
             }.items():
                 with self.subTest(sql=sql, protocol=protocol):
-                    self.assertEqual(self.requests(lambda messages=messages: send(*messages)), expected)
+                    self.assertEqual(self.requests(partial(send, *messages)), expected)
 
-    def test_each_statement_of_a_transaction_is_one_request(self):
+    def test_each_statement_of_a_transaction_is_one_request(self) -> None:
         for sql in [*(sql for sql in REQUESTS if sql.startswith(("INSERT", "UPDATE"))), "SELECT * FROM post WHERE author = 1 FOR UPDATE"]:
             with self.subTest(sql=sql), self.ours.transaction(force_rollback=True):
-                self.assertEqual(self.requests(lambda sql=sql: self.ours.execute(sql)), 1)
+                self.assertEqual(self.requests(partial(self.ours.execute, sql)), 1)
 
-    def test_random_statements_agree(self):
+    def test_random_statements_agree(self) -> None:
         modes = ["", "SET enable_programs = off", "SET plan_cache_mode = force_generic_plan"]
         for seed in range(3 if QUICK else 60):
             rng = random.Random(seed)
@@ -126,14 +133,14 @@ class Programs(unittest.TestCase):
             for sql in ["COMMIT", *(f"SELECT * FROM {table} ORDER BY 1, 2" for table in TABLES)]:
                 self.assertEqual(outcome(self.ours, sql), outcome(self.theirs, sql), f"seed {seed}: {sql}")
 
-    def test_a_generic_plan_gives_way_to_the_optimizer_for_many_rows(self):
+    def test_a_generic_plan_gives_way_to_the_optimizer_for_many_rows(self) -> None:
         sql = "SELECT count(*), max(a.name) FROM author a JOIN post p ON p.author = a.id WHERE a.id = %s"
         for connection in (self.ours, self.theirs):
             connection.execute("INSERT INTO post (author) SELECT 1 FROM generate_series(1, 2000)")
         for author in [2, 2, 1, 1, 2, 1, 2, 2, 2]:
             self.assertEqual(outcome(self.ours, sql, [author]), outcome(self.theirs, sql, [author]))
 
-    def test_an_insert_waits_for_what_it_has_assumed(self):
+    def test_an_insert_waits_for_what_it_has_assumed(self) -> None:
         insert = "INSERT INTO author (email) VALUES (%s) RETURNING id"
         reference = "INSERT INTO post (author) VALUES (%s) RETURNING id"
         other = self.enterContext(self.server.connect())
@@ -156,11 +163,11 @@ class Programs(unittest.TestCase):
                 self.assertEqual(waiting.result(), expected)
         self.assertEqual(outcome(self.ours, "SELECT title FROM post WHERE id = 66"), [("altered",)])
 
-    def test_concurrent_inserts_leave_no_gap_and_survive_a_crash(self):
-        def insert(worker):
+    def test_concurrent_inserts_leave_no_gap_and_survive_a_crash(self) -> None:
+        def insert(worker: int) -> list[int]:
             with self.server.connect() as connection:
                 sql = "SELECT nextval('post_id_seq')" if worker == 0 else "INSERT INTO post (author) VALUES (1) RETURNING id"
-                values = [connection.execute(sql).fetchone()[0] for _ in range(100)]
+                values = [outcome(connection, sql)[0][0] for _ in range(100)]
             self.assertEqual(values, sorted(values))
             return values
 
@@ -172,7 +179,7 @@ class Programs(unittest.TestCase):
             self.assertEqual(outcome(connection, "SELECT count(*) FROM post WHERE id > 60"), [(500,)])
             self.assertEqual(outcome(connection, "INSERT INTO post DEFAULT VALUES RETURNING id"), [(661,)])
 
-    def test_an_unnamed_statement_is_described_as_it_is_now(self):
+    def test_an_unnamed_statement_is_described_as_it_is_now(self) -> None:
         messages = [parse("SELECT * FROM visit WHERE page = $1"), bind(b"1.5"), message("D", b"P", ""), execute(), SYNC]
         changes = [
             "INSERT INTO visit VALUES ('a1', 1)",
@@ -183,8 +190,8 @@ class Programs(unittest.TestCase):
             "DROP TABLE visit",
         ]
 
-        def converse(endpoint, connection):
-            transcript = []
+        def converse(endpoint: Endpoint, connection: Connection) -> list[object]:
+            transcript: list[object] = []
             with contextlib.closing(RawClient(endpoint)) as raw:
                 for change in changes:
                     connection.execute(change)

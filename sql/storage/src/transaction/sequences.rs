@@ -85,9 +85,7 @@ impl Transaction {
     /// Takes them without a request, if the statement is [`super::Assuming`].
     async fn assumed_ids(&self, count: u64) -> Option<u64> {
         let database = &self.0.database;
-        if self.state().assumptions.is_none() {
-            return None;
-        }
+        self.state().assumptions.as_ref()?;
         let mut block = database.id_block().await;
         let is_usable = block.unused.end - block.unused.start >= count
             && (block.is_durable || !database.is_distributed());
