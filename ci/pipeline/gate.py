@@ -1,5 +1,7 @@
 """The jobs of .ci/run. They test the development build, which has debug assertions and overflow checks."""
 
+import dataclasses
+
 from . import builds, lints, suites, tools
 from .job import Job
 from .suites import SERVER
@@ -26,7 +28,7 @@ def jobs() -> list[Job]:
         *lints.sdks(),
         *lints.dependencies(),
         builds.cargo_test("tests/server", "server"),
-        builds.cargo_test("tests/sql", "sql"),
+        sql_tests(),
         *small_workspaces(),
         *examples(),
         Job("tests/pipeline", "python3 -m unittest discover -s ci/pipeline/tests -t ci", (tools.BASICS,)),
@@ -46,6 +48,13 @@ def jobs() -> list[Job]:
         # The crash tests write faster than unoptimized programs can follow, so only ci/full runs them and the long ones.
         *(job for job in suites.connect(server, connectors) if not job.name.endswith("crashes") and "/long_" not in job.name),
     ]
+
+
+def sql_tests() -> Job:
+    """The simulation on Raft would compile the engine a second time if it were not given `sql-cluster`."""
+    cluster = builds.program("sql-cluster", builds.development_build("server"))
+    tests = builds.cargo_test("tests/sql", "sql")
+    return dataclasses.replace(tests, needs=(*tests.needs, cluster))
 
 
 def small_workspaces() -> list[Job]:
