@@ -390,6 +390,7 @@ fn translate(error: &str) -> Error {
         Code::NoWait => sqlstate::LOCK_NOT_AVAILABLE,
         Code::TooLarge => sqlstate::PROGRAM_LIMIT_EXCEEDED,
         Code::OutOfMemory => sqlstate::OUT_OF_MEMORY,
+        Code::Misconf => sqlstate::DISK_FULL,
         Code::ReadOnly => sqlstate::READ_ONLY_SQL_TRANSACTION,
         Code::WrongPass | Code::NoAuth => sqlstate::INVALID_PASSWORD,
         Code::Denied | Code::Locked | Code::NoPerm => sqlstate::INVALID_AUTHORIZATION_SPECIFICATION,

@@ -216,6 +216,8 @@ async fn session(database: &Database, catalog: u64, history: &History, is_period
             Err(error) if error.code.starts_with("40") => End::Aborted,
             // A group had no leader for as long as a request waits for one.
             Err(error) if error.code == sqlstate::CANNOT_CONNECT_NOW => End::Aborted,
+            // A leader's log had no space. The checker verifies that nothing was committed.
+            Err(error) if error.code == sqlstate::DISK_FULL => End::Aborted,
             Err(error) => panic!("{error}"),
         };
     }
