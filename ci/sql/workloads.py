@@ -58,7 +58,7 @@ class Workloads(unittest.TestCase):
                 engine.call("CONFIG", "RESETSTAT")
                 self.connection.execute(sql, prepare=False)
                 statistics = engine.call("INFO", "commandstats").decode()
-            return sum(map(int, re.findall(r"cmdstat_sql\.(?:get|scan|lock|commit|release):calls=(\d+)", statistics)))
+            return sum(map(int, re.findall(r"cmdstat_sql\.(?:get|scan|lock|run|commit|release):calls=(\d+)", statistics)))
 
         self.connection.execute("CREATE TABLE t (k int PRIMARY KEY, v int)")
         self.connection.execute("INSERT INTO t VALUES (1, 0)")
