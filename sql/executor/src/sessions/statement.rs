@@ -21,6 +21,7 @@ use crate::evaluation::session_state::Status;
 use crate::evaluation::session_state::cursors::Window;
 use crate::evaluation::usage::Execution;
 use crate::evaluation::{Context, Rows};
+use crate::foundation::lock;
 use crate::foundation::offload::leave_io_thread;
 use crate::statements::outcome::{Outcome, Tag, explain_columns};
 use crate::statements::plan::Plan;
@@ -284,7 +285,11 @@ impl Session {
     fn is_protected(&mut self, plan: &Plan) -> bool {
         if plan.is_constant {
             // At the higher levels, the first query takes the transaction's snapshot.
-            return self.scope.transaction.isolation() == Isolation::ReadCommitted;
+            let needs_snapshot = self.scope.transaction.isolation() != Isolation::ReadCommitted;
+            // A session that runs only such statements must still learn of an extension that
+            // counts them.
+            let newest_version = lock(&self.scope.session.database.catalog).version;
+            return !needs_snapshot && self.scope.catalog.version == newest_version;
         }
         let locked = &self.open().guarded;
         plan.is_self_contained
