@@ -99,6 +99,12 @@ impl ReadSet {
         self.0.iter().any(|range| range.contains(key))
     }
 
+    /// Forgets the reads of single keys that `is_exempt` selects.
+    pub(crate) fn forget_keys(&mut self, is_exempt: impl Fn(&Bytes) -> bool) {
+        self.0
+            .retain(|range| !(is_exempt(&range.start) && range.end == successor(&range.start)));
+    }
+
     /// Removes the ranges, sorted and disjoint.
     pub(crate) fn take(&mut self) -> Vec<KeyRange> {
         let mut ranges = std::mem::take(&mut self.0);

@@ -145,7 +145,7 @@ impl Transaction {
         }
         writes.compose_moves();
         let database = &self.0.database;
-        let reads = self.state().reads.take();
+        let reads = self.take_reads_of_writer(writes.changes_catalog());
         let role = self.role_of_writer(writes.changes_catalog()).await?;
         let frees_memory = writes.frees_memory();
 

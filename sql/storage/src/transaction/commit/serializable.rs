@@ -106,6 +106,18 @@ impl Transaction {
         self.isolation() == Isolation::Serializable && self.0.database.is_level_6()
     }
 
+    /// What a commit with writes must validate.
+    pub(super) fn take_reads_of_writer(&self, changes_catalog: bool) -> Vec<KeyRange> {
+        let state = &mut *self.state();
+        // A guard has checked its table's definition, and has since admitted only changes that keep
+        // the table's keys, such as a comment or a privilege.
+        if !changes_catalog {
+            let guards = &state.held_guards;
+            state.reads.forget_keys(|key| guards.contains_key(key));
+        }
+        state.reads.take()
+    }
+
     pub(super) async fn role_of_writer(&self, changes_catalog: bool) -> Result<Option<Role>> {
         if !self.detects_pivots() {
             return Ok(None);
