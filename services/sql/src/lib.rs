@@ -104,8 +104,8 @@ const COMMANDS: &[Command] = &[
     ),
     command!(
         Command::read("sql.count", -9, reads::count).prefetch(prefetch::count),
-        " [TRY] start end",
-        "Counts the keys in a range.",
+        " [TRY] start end [BYTES]",
+        "Counts the keys in a range, or estimates their size.",
         "O(log N)"
     ),
     command!(

@@ -32,6 +32,7 @@ pub(crate) fn scan(args: &mut Args<'_>, prefetch: &mut Prefetch<'_>) -> Result<(
 
 pub(crate) fn count(args: &mut Args<'_>, prefetch: &mut Prefetch<'_>) -> Result<()> {
     skip_header(args)?;
+    args.keyword("TRY");
     prefetch.range(&key_range(args)?, 1, false);
     Ok(())
 }

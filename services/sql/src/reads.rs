@@ -228,11 +228,16 @@ impl<'a> Staged<'a> {
 }
 
 /// `SQL.COUNT` is an estimate for the planner: it includes commits that are not yet visible or
-/// durable.
+/// durable. With `BYTES`, from feature level 6, it estimates the size of the keys and values.
 pub(crate) fn count(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
     let mut request = Request::parse(ctx, args)?;
     request.parse_try(args);
-    let count = ctx.count(&key_range(args)?);
+    let range = key_range(args)?;
+    if args.keyword("BYTES") {
+        let bytes = ctx.stored_bytes(&range);
+        return request.reply(ctx, bytes);
+    }
+    let count = ctx.count(&range);
     request.reply(ctx, count)
 }
 

@@ -132,11 +132,23 @@ impl Database {
     /// Estimates the committed keys in a range. O(log n).
     pub async fn count(&self, range: &KeyRange) -> Result<u64> {
         let args = Args::default().arg(&range.start).arg(&range.end);
+        self.call_count(range, &args).await
+    }
+
+    /// Estimates the size of the committed keys and values in a range, with index entries packed as
+    /// they are stored. It needs feature level 6.
+    #[doc(hidden)]
+    pub async fn stored_bytes(&self, range: &KeyRange) -> Result<u64> {
+        let args = Args::default().arg(&range.start).arg(&range.end);
+        self.call_count(range, &args.arg("BYTES")).await
+    }
+
+    async fn call_count(&self, range: &KeyRange, args: &Args) -> Result<u64> {
         self.call(
             self.place_of(&range.start),
             "SQL.COUNT",
             Position::default(),
-            &args,
+            args,
             Delivery::Immediate,
         )
         .await?

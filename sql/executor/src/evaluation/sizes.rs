@@ -15,27 +15,29 @@ const SAMPLE_BYTES_MAX: usize = 1 << 20;
 
 /// The number of the rows or entries with one key prefix, and their size with their large values.
 async fn measure(store: &Database, storage: u32) -> Result<(u64, u64)> {
-    let (count, bytes) = measure_range(store, &layout::range(storage)).await?;
-    if count == 0 || !store.is_level_6() {
-        return Ok((count, bytes));
-    }
-    let (_, chunk_bytes) = measure_range(store, &layout::large::chunk_range(storage)).await?;
-    Ok((count, bytes + chunk_bytes))
+    let range = layout::range(storage);
+    let count = store.count(&range).await?;
+    let bytes = if count == 0 || !store.is_level_4() {
+        0
+    } else if store.is_level_6() {
+        let chunks = layout::large::chunk_range(storage);
+        store.stored_bytes(&range).await? + store.stored_bytes(&chunks).await?
+    } else {
+        sampled_bytes(store, &range, count).await?
+    };
+    Ok((count, bytes))
 }
 
-async fn measure_range(store: &Database, range: &KeyRange) -> Result<(u64, u64)> {
-    let count = store.count(range).await?;
-    if count == 0 || !store.is_level_4() {
-        return Ok((count, 0));
-    }
+/// For a store that cannot measure itself. It has neither posting lists nor large values.
+async fn sampled_bytes(store: &Database, range: &KeyRange, count: u64) -> Result<u64> {
     let wanted = count.min(SAMPLE_ROWS);
     let positions = Vec::from_iter((0..wanted).map(|number| number * count / wanted));
     let sample = store.sample(range, &positions, SAMPLE_BYTES_MAX).await?;
-    let sampled_bytes: u64 = sample
+    let bytes: u64 = sample
         .iter()
         .map(|(key, value)| (key.len() + value.len()) as u64)
         .sum();
-    Ok((count, sampled_bytes * count / sample.len().max(1) as u64))
+    Ok(bytes * count / sample.len().max(1) as u64)
 }
 
 fn row_storage(table: &Table) -> Option<u32> {
