@@ -5,14 +5,19 @@
 
 import hashlib
 import random
+import subprocess
+import sys
 import unittest
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 from psycopg import Error
 
 from judge import resp
 from judge.polling import wait_for
-from judge.sql import Connection, SqlServer, outcome, partitioned
+from judge.program import COREWHEEL
+from judge.sharded import ShardedCluster
+from judge.sql import Connection, Endpoint, SqlServer, outcome, partitioned
 from judge.sql_data import noise
 from judge.suite import run_classes
 
@@ -20,6 +25,8 @@ KIB = 1 << 10
 MIB = 1 << 20
 BODY_BYTES = 512 * KIB
 PAGE = "CREATE TABLE page (id int PRIMARY KEY, views int CHECK (views >= 0), body bytea NOT NULL, owner int)"
+POSTINGS_FIXTURE = Path(__file__).parent.parent / "fixtures/sql/postings.tar.xz"
+DISK_TIER = ("--maxmemory", "8mb", "--disk-limit", "256mb")
 
 
 class Case(unittest.TestCase):
@@ -184,6 +191,7 @@ class PostingLists(Case):
         self.db.execute("CREATE INDEX ON t USING gin (email gin_trgm_ops); CREATE INDEX ON t (status)")
         # A row has 22 entries, which would take over 600 bytes as ordinary keys.
         wait_for("the commit to be applied", lambda: self.data_bytes() - before < 100 * 1000)
+        self.assertIn(self.value("SELECT pg_indexes_size('t')"), range(1000, 100 * 1000))
         with self.server.connect() as first, self.server.connect() as second:
             # Both add to the same lists, and neither may wait or fail.
             for connection, row in ((first, 1001), (second, 1002)):
@@ -201,6 +209,73 @@ class PostingLists(Case):
             if step != "end":
                 self.server.restart()
                 self.connect()
+
+    def test_the_stored_lists_open_without_the_discarded_table(self) -> None:
+        server = SqlServer(*DISK_TIER)
+        subprocess.run(["tar", "-C", server.engine.folder.name, "-xf", POSTINGS_FIXTURE], check=True)
+        self.server = self.enterContext(server)
+        self.connect()
+        self.assertLess(self.data_bytes() + 4 * KIB * int(resp.info(self.engine)["spill_entries"]), 2 * MIB)
+        self.db.execute("SET enable_seqscan = off; DELETE FROM t WHERE id IN (990, 1990)")
+        self.assertEqual(self.value("SELECT count(*) FROM t WHERE email LIKE '%99_@%'"), 18)
+        self.assertEqual(self.value("SELECT count(*) FROM t WHERE status = 0"), 198)
+        self.assertIn(self.value("SELECT pg_indexes_size('t')"), range(1000, 200 * 1000))
+
+
+def record_postings() -> None:
+    """The snapshot has posting lists and a table on disk. The WAL adds to those lists, and discards that table."""
+    add_users = "INSERT INTO t SELECT g, 'user' || g || '@example.com', g % 10 FROM generate_series({}, {}) g"
+    with SqlServer(*DISK_TIER) as server, server.wait_ready() as db, server.engine.client() as engine:
+        db.execute("""CREATE EXTENSION pg_trgm; CREATE TABLE t (id int PRIMARY KEY, email text, status int);
+            CREATE INDEX ON t USING gin (email gin_trgm_ops); CREATE INDEX ON t (status)""")
+        db.execute(add_users.format(1, 1000))
+        db.execute("CREATE TABLE dropped (body text)")
+        # The disk tier's files are encrypted, so the fixture stays small only if little is moved there.
+        while int(resp.info(engine)["spill_entries"]) == 0:
+            db.execute("INSERT INTO dropped SELECT repeat('x', 1000) FROM generate_series(1, 20)")
+        engine.call("SAVE")
+        db.execute(add_users.format(1001, 2000))
+        db.execute("DROP TABLE dropped")
+        wait_for("the table to be freed", lambda: int(resp.charged_memory(engine)) < MIB)
+        # Its reply waits for the WAL.
+        db.execute("CREATE TABLE last ()")
+        server.engine.kill()
+        # Recovery does not read the disk tier's working files.
+        archive = ["--sparse", "--exclude=data/spill/*", "-cJf", str(POSTINGS_FIXTURE), "data"]
+        subprocess.run(["tar", "-C", server.engine.folder.name, *archive], check=True)
+
+
+class TwoGroups(unittest.TestCase):
+    def test_values_of_two_tenants_move_between_groups_and_survive_a_crash(self) -> None:
+        cluster = ShardedCluster(COREWHEEL, nodes=1)
+        second = cluster.create_group("g1")
+        nodes = [cluster.first.nodes[0], second.nodes[0]]
+        endpoint, other_endpoint = map(Endpoint.enable, nodes)
+        self.enterContext(cluster).start_group("g1", second)
+        tenants = ["ann", "bob"]
+        digests = {}
+        for tenant in tenants:
+            with endpoint.wait_ready() as admin:
+                admin.execute(f"CREATE DATABASE {tenant}")
+            with endpoint.connect(dbname=tenant) as db:
+                db.execute("""CREATE TABLE file (region int, id int, body bytea, PRIMARY KEY (region, id)) PARTITION BY LIST (region);
+                    CREATE TABLE near PARTITION OF file FOR VALUES IN (1);
+                    CREATE TABLE far PARTITION OF file FOR VALUES IN (2)""")
+                db.execute("ALTER TABLE near SET TABLESPACE main")
+                db.execute("ALTER TABLE far SET TABLESPACE g1")
+                cluster.wait_moved()
+                db.execute(f"INSERT INTO file SELECT 1, g, {noise(BODY_BYTES, tenant)} || g::text::bytea FROM generate_series(1, 4) g")
+                digests[tenant] = outcome(db, "SELECT id, md5(body) FROM file ORDER BY id")
+                self.assertEqual(outcome(db, "UPDATE file SET region = 2 WHERE id > 1"), "UPDATE 3")
+        self.assertNotEqual(*digests.values())
+        for node in nodes:
+            node.kill()
+            node.start()
+        for tenant in tenants:
+            with other_endpoint.wait_ready(tenant) as db:
+                self.assertEqual(outcome(db, "SELECT id, md5(body) FROM file ORDER BY id"), digests[tenant])
+                bodies = f"SELECT round(pg_table_size(name) / {BODY_BYTES}.0) FROM unnest('{{near,far}}'::regclass[]) name"
+                self.assertEqual(outcome(db, bodies), [(1,), (3,)])
 
 
 class Largest(Case):
@@ -227,4 +302,7 @@ class Largest(Case):
 
 
 if __name__ == "__main__":
-    run_classes(quick=["Values", "PostingLists"])
+    if "--record" in sys.argv:
+        record_postings()
+    else:
+        run_classes(quick=["Values", "PostingLists"])
