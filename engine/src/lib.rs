@@ -13,6 +13,7 @@ mod connectors;
 pub mod exec;
 pub mod groups;
 pub mod indexes;
+mod loads;
 pub mod memory;
 pub mod mesh;
 pub mod migration;

@@ -144,6 +144,7 @@ pub struct SharedState {
     /// The state of links and sinks.
     pub(crate) region_reports: regions::status::Reports,
     pub(crate) connector_reports: crate::connectors::Reports,
+    pub(crate) loads: crate::loads::Queues,
     /// Hot restart state.
     pub succession: HotRestart,
     /// The imports that have suspended expiry.
@@ -272,6 +273,7 @@ impl SharedState {
             groups: Groups::default(),
             region_reports: Default::default(),
             connector_reports: Default::default(),
+            loads: Default::default(),
             succession: HotRestart::default(),
             importers: Importers::default(),
             counter_floor: Arc::default(),

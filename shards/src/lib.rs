@@ -37,6 +37,8 @@ pub mod partitions;
 pub mod propagation;
 mod quota;
 pub mod rdb;
+#[doc(hidden)]
+pub mod read_through;
 pub mod replay;
 mod rng;
 pub mod savepoint;

@@ -36,6 +36,7 @@ mod propagation;
 mod put;
 mod quotas;
 mod read;
+mod read_through;
 mod residency;
 mod rewrite;
 pub(crate) mod savepoint;
@@ -83,6 +84,7 @@ use crate::modified_keys::ExpiredField;
 use crate::modified_keys::ModifiedKeys;
 use crate::propagation::Propagation;
 use crate::quota::Quotas;
+use crate::read_through::Sources;
 use crate::rng::Rng;
 use crate::storage::arena::Prefaulter;
 use crate::storage::heap::{BufferOffer, Heap};
@@ -212,6 +214,8 @@ pub struct Shard {
     headroom: Option<Box<Headroom>>,
     expirer: Expirer,
     residency: Residency,
+    /// Set if a sink reads through.
+    sources: Option<Box<Sources>>,
     defrag: Defrag,
     rng: Rng,
 
@@ -279,6 +283,7 @@ impl Shard {
             headroom: None,
             expirer: Expirer::new(),
             residency: Residency::default(),
+            sources: None,
             defrag: Defrag::default(),
             rng: Rng::new(config.chance_seed),
             scanned_from: NO_SCAN,

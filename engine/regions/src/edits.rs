@@ -1,7 +1,7 @@
 //! The changes that `REGION` and `SINK` commands make to a namespace's definition.
 
 use replication::{check_name, check_region, parse_peers};
-use shards::change_index::{Definition, Link, Sink};
+use shards::change_index::{Definition, Link, ReadThrough, Sink};
 use wire::number::parse_u64;
 
 const EXPEL_AFTER_MS: u64 = 24 * 3_600_000;
@@ -119,10 +119,16 @@ pub fn clear_counters(definition: &mut Definition) -> Result<(), String> {
     }
 }
 
-/// Adds a sink, unless it exists with the same prefix.
-pub fn create_sink(definition: &mut Definition, name: &[u8], prefix: &[u8]) -> Result<(), String> {
+/// Adds a sink, unless it exists with the same prefix. An existing one can start to read through.
+pub fn create_sink(
+    definition: &mut Definition,
+    name: &[u8],
+    prefix: &[u8],
+    read_through: Option<ReadThrough>,
+) -> Result<(), String> {
     check_name("sink", &text(name))?;
-    match definition.sink(name) {
+    let mut sinks = definition.sinks.iter_mut();
+    match sinks.find(|sink| sink.name.as_bytes() == name) {
         Some(sink) if sink.prefix != prefix => {
             return Err(format!(
                 "sink {} has the prefix {}",
@@ -130,11 +136,19 @@ pub fn create_sink(definition: &mut Definition, name: &[u8], prefix: &[u8]) -> R
                 quoted(&sink.prefix)
             ));
         }
-        Some(_) => {}
+        // Evicted keys would look absent, and their next write would replace their rows.
+        Some(sink) if sink.read_through.is_some() && read_through.is_none() => {
+            return Err(format!(
+                "sink {} reads through; pass --read-through, or drop the sink first",
+                quoted(name)
+            ));
+        }
+        Some(sink) => sink.read_through = read_through,
         None => definition.sinks.push(Sink {
             id: definition.version,
             name: text(name),
             prefix: prefix.to_vec(),
+            read_through,
         }),
     }
     Ok(())

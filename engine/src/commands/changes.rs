@@ -1,15 +1,15 @@
 //! The `REGION` and `SINK` commands, which define and consume the selected namespace's change
 //! index.
 
-use super::CommandContext;
 use super::groups::json_reply;
+use super::{CommandContext, read_through};
 use crate::connectors::{Kind, Report};
 use crate::mesh::scatter_gather::{CoreQuery, CoreResponse};
 use base::request::Request;
 use netio::Kernel;
 use regions::{Node, edits, status};
 use replication::CallError;
-use shards::change_index::{Definition, Sink, SinkCursor};
+use shards::change_index::{Definition, ReadThrough, Sink, SinkCursor};
 use shards::command::{COMMANDS_BY_NUMBER, errors};
 use shards::stores::{Access, KeyRange};
 use shards::wal::FeatureLevel;
@@ -92,18 +92,49 @@ fn run<K: Kernel>(
             definition.counters.push(args[0].to_vec());
             Ok(())
         }),
-        "sink|create" => edit(ctx, request, (args[1], Access::Read), |definition| {
-            edits::create_sink(definition, args[0], args[1])
-        }),
+        "sink|create" => {
+            let settings = read_through::parse_settings(&args[2..])?;
+            if settings.is_some() {
+                ctx.shared()
+                    .feature_level()
+                    .require(FeatureLevel::V6, "a read-through sink")
+                    .map_err(|error| error.to_string())?;
+            }
+            edit(ctx, request, (args[1], access_of(settings)), |definition| {
+                edits::create_sink(definition, args[0], args[1], settings)
+            })
+        }
         "sink|drop" => {
             let sink = named_sink(ctx, request)?;
-            edit(ctx, request, (&sink.prefix, Access::Read), |definition| {
+            let access = access_of(sink.read_through);
+            edit(ctx, request, (&sink.prefix, access), |definition| {
                 definition.sinks.retain(|other| other.id != sink.id);
                 Ok(())
             })
         }
+        name @ ("sink|misses" | "sink|fill") => {
+            let sink = named_sink(ctx, request)?;
+            authorize(ctx, request, &sink.prefix, Access::ReadWrite)?;
+            let settings = sink
+                .read_through
+                .ok_or("ERR this sink does not read through")?;
+            // Its rows may be from another history than the keys.
+            if ctx.shared().is_suspended(db, sink.id) {
+                return Err(format!("SUSPENDED {}", status::SINK_SUSPENDED));
+            }
+            if name == "sink|fill" {
+                return read_through::fill(ctx, request, &sink);
+            }
+            read_through::misses(ctx, db, &sink, settings);
+            Ok(())
+        }
         _ => read(ctx, request),
     }
+}
+
+/// A sink that reads through decides what its keys hold.
+fn access_of(settings: Option<ReadThrough>) -> Access {
+    settings.map_or(Access::Read, |_| Access::ReadWrite)
 }
 
 fn authorize<K: Kernel>(

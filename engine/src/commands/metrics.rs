@@ -53,6 +53,8 @@ pub(super) fn exposition<K: Kernel>(
     );
     if super::connector::receives_reports(ctx) {
         crate::connectors::collect(&super::connector::list(ctx), &mut out);
+        let catalog = ctx.shared().catalog.get();
+        (ctx.shared().loads).collect(catalog.changes(), ctx.settings(), &mut out);
     }
     ctx.shared().sql.collect(&mut out);
     ctx.shared().custom_metrics.collect(&mut out);

@@ -36,6 +36,7 @@ pub(crate) mod multi;
 mod namespace;
 mod persistence;
 mod pubsub;
+mod read_through;
 mod replica_set;
 mod replicated_definitions;
 mod replication;

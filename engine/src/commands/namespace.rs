@@ -1,6 +1,7 @@
 //! The `NAMESPACE` commands. See [`crate::namespaces`].
 
 use crate::commands::{CommandContext, GatherCallback, merged_dbs, stats_of};
+use crate::loads::{Condition, LoadQuery};
 use crate::mesh::scatter_gather::{CoreQuery, CoreResponse, DbStats};
 use crate::namespaces::sweep::{KeysErased, StoreErasure, StoresErased};
 use crate::psync::replica::state::READ_ONLY;
@@ -21,6 +22,8 @@ use wire::{Args, Reply};
 
 /// Maximum passes of [`erase`], so that it ends even if matching keys keep being written.
 const PASSES_MAX: u64 = 8;
+/// How long [`erase`] waits for read-through sinks to delete their rows.
+const ROWS_WAIT_MS: u64 = 5000;
 
 /// `NAMESPACE CREATE name [DB index] [setting value ...]`
 pub(super) fn create<K: Kernel>(
@@ -344,18 +347,7 @@ fn erase_stores<K: Kernel>(
     let Some(&core) = erasure.store_cores.last() else {
         if erasure.matched == 0 || erasure.passes == PASSES_MAX {
             ctx.shared().cursors.close(|db, _| db == erasure.db);
-            // A sink's table may have rows of evicted keys.
-            let catalog = ctx.shared().catalog.get();
-            let prefix = &erasure.prefix;
-            let sinks = catalog
-                .changes()
-                .get(&erasure.db)
-                .into_iter()
-                .flat_map(|definition| &definition.sinks);
-            let overlapping = sinks
-                .filter(|sink| sink.prefix.starts_with(prefix) || prefix.starts_with(&sink.prefix));
-            erasure.store_counts[Tally::Skipped as usize] += overlapping.count() as u64;
-            return erasure.report(ctx.settings(), reply);
+            return await_sinks(ctx, erasure, reply);
         }
         erasure.begin_pass(ctx);
         return erase_keys(ctx, erasure);
@@ -379,6 +371,33 @@ fn erase_stores<K: Kernel>(
         erase_stores(ctx, erasure, reply);
     });
     ctx.scatter_to(&[core], query, then);
+}
+
+/// Replies once the read-through sinks have deleted their rows. The tables of other sinks keep
+/// those of evicted keys.
+fn await_sinks<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    mut erasure: Erasure,
+    reply: &mut Reply<'_>,
+) {
+    let catalog = ctx.shared().catalog.get();
+    let definition = catalog.changes().get(&erasure.db);
+    let sinks = definition.into_iter().flat_map(|known| &known.sinks);
+    let (reached, skipped): (Vec<_>, Vec<_>) = sinks
+        .filter(|sink| sink.overlaps(&erasure.prefix))
+        .partition(|sink| sink.read_through.is_some());
+    erasure.store_counts[Tally::Skipped as usize] += skipped.len() as u64;
+    if reached.is_empty() {
+        return erasure.report(ctx.settings(), reply);
+    }
+    let condition = Condition::RowsErased(erasure.db, erasure.prefix.clone());
+    let query = LoadQuery::Await(condition, ctx.now_ms() + ROWS_WAIT_MS);
+    let then: GatherCallback<K> = Box::new(move |ctx, responses, reply| {
+        let is_erased = |response: &CoreResponse| matches!(response, CoreResponse::Count(0));
+        erasure.store_counts[Tally::Left as usize] += u64::from(!responses.iter().all(is_erased));
+        erasure.report(ctx.settings(), reply)
+    });
+    ctx.scatter(CoreQuery::Loads(query), then);
 }
 
 impl Erasure {

@@ -362,7 +362,7 @@ conversions! {
             MeshMessage::ScriptResponse(Box::new(released_response(*response)))
         }
         // The only released message that merely makes a core look at shared state.
-        CoreMessage::PollJournal => MeshMessage::Relieve,
+        CoreMessage::PollJournal | CoreMessage::PollLoads => MeshMessage::Relieve,
         CoreMessage::Psync(message) => match released_psync_message(*message) {
             Some(released) => MeshMessage::Replica(Box::new(released)),
             None => MeshMessage::Relieve,
@@ -454,6 +454,8 @@ conversions! {
         CoreQuery::FollowErasure(_) => ShardQuery::Ping,
         // Its response then makes the command fail.
         CoreQuery::Invalidate(_) => ShardQuery::Ping,
+        // The loads then time out.
+        CoreQuery::Loads(_) => ShardQuery::Ping,
         CoreQuery::ReadSink { db, cursor } => run(Action::ReadSink, db, &[&cursor]),
         CoreQuery::EraseStores(step) => {
             let flag = [u8::from(step.may_write_all_keys)];
@@ -520,6 +522,8 @@ conversions! {
     }
     into_released {
         CoreResponse::Reply(bytes) => ShardResponse::Reply { bytes, keys: 0 },
+        // They are offered again later.
+        CoreResponse::Misses(_) => ShardResponse::Done,
         CoreResponse::KeysErased(erased) => {
             let KeysErased { core, next, keys, bytes, locked, .. } = *erased;
             ShardResponse::Erased(Box::new(Erased { core, next, keys, bytes, held: locked }))

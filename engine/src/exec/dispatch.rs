@@ -297,7 +297,7 @@ impl<K: Kernel> Core<K> {
         // in the request order, and keeps it behind its connection's earlier requests.
         if !self.runs_directly(id)
             || (!locks.is_empty() && locks.blocks(command, args))
-            || self.executor.awaits_disk(command, args, request.db)
+            || self.executor.awaits_data(command, args, request.db)
         {
             if self.executor.notices_next {
                 self.mesh
@@ -436,6 +436,7 @@ impl<K: Kernel> Core<K> {
             CoreMessage::ReplyPieces(handle, pieces) => {
                 self.complete_reply_in_pieces(handle, pieces)
             }
+            CoreMessage::PollLoads => self.answer_load_queries(),
             CoreMessage::PollJournal => self.poll_journal(),
             CoreMessage::Replay(total) => self.schedule(ShardTask::Replay(total)),
             CoreMessage::Move(message) => self.on_move_message(from, message),
@@ -494,6 +495,9 @@ impl<K: Kernel> Core<K> {
 
     /// Answers a scatter-gather query once the writes it observed are durable.
     pub(crate) fn on_query(&mut self, from: CoreId, handle: ReplyHandle, shard_query: &CoreQuery) {
+        if let CoreQuery::Loads(query) = shard_query {
+            return self.on_load_query(from, handle, query);
+        }
         if shard_query.concerns_clients() {
             self.adopt_arrivals();
         }

@@ -7,6 +7,7 @@ mod change_index;
 mod changes;
 pub(crate) mod fused;
 mod large_commands;
+pub(crate) mod read_through;
 
 use crate::exec::admission::shard::{Demand, NEEDS_ADMISSION};
 use crate::exec::blocking::is_null_reply;
@@ -184,6 +185,22 @@ impl Executor {
     /// Like [`Executor::run`], with `handler` in place of the command's own.
     #[inline]
     pub(crate) fn run_with(
+        &mut self,
+        handler: fn(&mut Shard, &mut Call<'_, '_>),
+        job: &Job<'_>,
+        out: &mut Vec<u8>,
+        started_ns: u64,
+        clock: impl FnOnce() -> u64,
+    ) -> u64 {
+        if self.shard.reads_through() {
+            return self.run_if_loaded(handler, job, out, started_ns, clock);
+        }
+        self.run_on_known_keys(handler, job, out, started_ns, clock)
+    }
+
+    /// Requires that no key of the request awaits a load.
+    #[inline(always)]
+    fn run_on_known_keys(
         &mut self,
         handler: fn(&mut Shard, &mut Call<'_, '_>),
         job: &Job<'_>,

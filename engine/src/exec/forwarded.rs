@@ -450,7 +450,7 @@ impl<K: Kernel> Core<K> {
             (started_ns, || kernel.stamp_ns()),
         );
 
-        // The streak has stopped at a request that awaits the disk. The replies before it are
+        // The streak has stopped at a request that awaits its data. The replies before it are
         // complete, and it joins the wait queue.
         if end.is_deferred {
             let request = cursor.request;
@@ -539,7 +539,7 @@ impl<K: Kernel> Core<K> {
             && (locks.blocks(header.command, args)
                 || locks.has_waiter_of(from, header.ticket.conn));
         // The batch will be reused, so a request that must wait copies its arguments.
-        if is_blocked || self.executor.awaits_disk(header.command, args, header.db) {
+        if is_blocked || self.executor.awaits_data(header.command, args, header.db) {
             // A deferred request must not pass its trace flag on to the next one.
             self.executor.notices_next = false;
             let header = ForwardedRequest {

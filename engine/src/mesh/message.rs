@@ -121,6 +121,8 @@ pub enum CoreMessage {
     /// Memory is over a limit, and the receiver has the largest client, the coldest keys or data
     /// to spill.
     ReclaimMemory,
+    /// A read-through sink has misses, and its connector waits on the receiver.
+    PollLoads,
     /// A replication message. No response.
     Psync(Box<PsyncMessage>),
     /// On a follower: the point in the request order by which this many batches are replayed.

@@ -201,6 +201,8 @@ pub enum CoreQuery {
         /// The encoded cursor, which identifies the sink.
         cursor: Vec<u8>,
     },
+    /// Serves the loads of a read-through sink.
+    Loads(crate::loads::LoadQuery),
     /// Adds to a client's broadcast tracking prefixes.
     TrackPrefixes(TrackingClient, Vec<Box<[u8]>>),
     /// Counts the subscribers of each name.
@@ -384,6 +386,8 @@ pub enum CoreResponse {
     StoresErased(StoresErased),
     /// The response to [`CoreQuery::ReadSink`].
     SinkPage(Box<SinkPage>),
+    /// The keys that a read-through sink must load.
+    Misses(Vec<shards::read_through::Miss>),
     /// The response to [`CoreQuery::Index`].
     Index {
         /// This core's part of the result.

@@ -126,6 +126,7 @@ pub struct Core<K: Kernel> {
     pub(crate) spiller: Option<Box<Spiller>>,
     pub(crate) client_memory: ClientMemory,
     pub(crate) retention: RetentionScan,
+    pub(crate) loads: crate::loads::Pending,
 
     // Telemetry.
     pub(crate) audit: AuditEvents,
@@ -270,6 +271,7 @@ impl<K: Kernel> Core<K> {
             spiller,
             client_memory: ClientMemory::default(),
             retention: RetentionScan::default(),
+            loads: Default::default(),
             indexes: Indexes::default(),
             audit: AuditEvents::default(),
             monitors: Monitors::default(),

@@ -597,6 +597,7 @@ impl<K: Kernel> Core<K> {
         {
             self.with_regions(|regions| regions.maintain());
         }
+        self.read_through_tick();
         self.poll_final_save();
         if self.clients.is_pause_over(self.now.monotonic) {
             self.clients.end_pause();

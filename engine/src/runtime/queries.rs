@@ -23,6 +23,7 @@ impl<K: Kernel> Core<K> {
             CoreQuery::ReadSink { db, cursor } => {
                 let response = self.with_regions(|regions| read_sink(regions, *db, cursor));
                 self.executor.depend_on_all();
+                self.on_sink_read();
                 return response;
             }
             CoreQuery::EraseStores(step) => return self.erase_stores(step),
@@ -209,6 +210,7 @@ impl<K: Kernel> Core<K> {
                 self.populate(population);
                 self.executor.depend_on_all();
             }
+            CoreQuery::Loads(_) => unreachable!("these queries respond by themselves"),
             CoreQuery::Index(_) => unreachable!("index queries run in slices"),
             CoreQuery::ReplicationStatus => {
                 return CoreResponse::ReplicationStatus(self.replication.status().map(Box::new));

@@ -1,4 +1,4 @@
-//! One shard's key locks, and the FIFO queue of work that waits for them or for the disk.
+//! One shard's key locks, and the FIFO queue of work that waits for them or for its data.
 //!
 //! Work arrives in the request order (see [`base::mesh`]). It waits if it conflicts with a lock or
 //! with an earlier waiter, and then *reserves* its own keys. Execution is therefore equivalent to
@@ -17,6 +17,10 @@
 //!
 //! Operations that only read share their locks with each other. They still wait behind any waiter
 //! for their keys, so a series of them starves nobody.
+//!
+//! A [load](shards::read_through) depends on another server, so fewer requests wait behind one.
+//! Whole-shard reads and single-shard scripts pass it, unless they name its keys. That cannot
+//! deadlock, since neither holds a lock elsewhere.
 
 use crate::txn::locks::{Busy, LockScope};
 use crate::txn::task::{ShardTask, ordering_keys};
@@ -65,6 +69,11 @@ impl LockMode {
 struct Reservations {
     /// In all databases.
     keys: HashSet<Box<[u8]>>,
+    /// Some of them are reserved by a waiter that is not behind a load.
+    has_prompt_keys: bool,
+    /// The part of `keys` and `clients` that waits for loads, directly or behind other waiters.
+    load_keys: HashSet<Box<[u8]>>,
+    load_clients: HashSet<(CoreId, ConnId)>,
     /// Some waiter may use any key.
     whole: bool,
     clients: HashSet<(CoreId, ConnId)>,
@@ -108,6 +117,8 @@ pub(crate) enum Reach {
     ReadsAll,
     /// Reads and writes any key.
     WritesAll,
+    /// The same, but it passes the waiters for loads that use none of the listed keys.
+    Script,
     /// A durability barrier, which does not use the shard.
     Barrier,
 }
@@ -251,7 +262,12 @@ impl KeyLocks {
                 self.locks_of(key).any(excludes) || reserved.keys.contains(*key)
             }),
             // A holder that only reads cannot change what this sees.
-            Reach::ReadsAll => !self.writers.is_empty() || !reserved.keys.is_empty(),
+            Reach::ReadsAll => !self.writers.is_empty() || reserved.has_prompt_keys,
+            Reach::Script => {
+                !self.holders.is_empty()
+                    || reserved.has_prompt_keys
+                    || self.is_behind_load(footprint.keys.iter().copied())
+            }
             Reach::WritesAll => !self.holders.is_empty() || !reserved.keys.is_empty(),
         };
         let would_overtake_barrier = footprint.logs_part && reserved.barrier;
@@ -261,9 +277,39 @@ impl KeyLocks {
             || footprint.client.is_some_and(has_earlier_request)
     }
 
+    /// Whether one of these keys is reserved until a load has ended.
+    pub(crate) fn is_behind_load<'k>(&self, mut keys: impl Iterator<Item = &'k [u8]>) -> bool {
+        let load_keys = &self.reserved.load_keys;
+        !load_keys.is_empty() && keys.any(|key| load_keys.contains(key))
+    }
+
     /// Appends a waiter and reserves its footprint.
     pub(crate) fn enqueue(&mut self, waiter: ShardTask) {
-        self.reserve(waiter.footprint());
+        let footprint = waiter.footprint();
+        let has_loading_client = |client| self.reserved.load_clients.contains(&client);
+        if self.is_behind_load(footprint.keys.iter().copied())
+            || footprint.client.is_some_and(has_loading_client)
+        {
+            return self.enqueue_for_load(waiter);
+        }
+        self.reserve(footprint);
+        self.queue.push_back(waiter);
+    }
+
+    /// Like [`KeyLocks::enqueue`], for a task that waits for a load.
+    pub(crate) fn enqueue_for_load(&mut self, waiter: ShardTask) {
+        let mut footprint = waiter.footprint();
+        // It has had no effect anywhere yet, so requests for other keys may go first.
+        if matches!(footprint.reach, Reach::ReadsAll | Reach::Script) {
+            footprint.reach = Reach::Keys;
+        }
+        let reserved = &mut self.reserved;
+        let keys = footprint.keys.iter().copied().map(Box::from);
+        reserved.load_keys.extend(keys);
+        reserved.load_clients.extend(footprint.client);
+        let has_prompt_keys = reserved.has_prompt_keys;
+        self.reserve(footprint);
+        self.reserved.has_prompt_keys = has_prompt_keys;
         self.queue.push_back(waiter);
     }
 
@@ -277,9 +323,10 @@ impl KeyLocks {
         let reserved = &mut self.reserved;
         reserved.part |= footprint.logs_part;
         reserved.barrier |= footprint.reach == Reach::Barrier;
-        reserved.whole |= matches!(footprint.reach, Reach::ReadsAll | Reach::WritesAll);
+        reserved.whole |= !matches!(footprint.reach, Reach::Keys | Reach::Barrier);
         // Behind a reservation of the whole shard, everything waits anyway.
         if !reserved.whole && !is_injected(Bug::WaitersOvertaken) {
+            reserved.has_prompt_keys |= !footprint.keys.is_empty();
             reserved.clients.extend(footprint.client);
             reserved
                 .keys

@@ -5,10 +5,12 @@
 //! completed disk read, only requests a retry. The whole queue is then scheduled again in order,
 //! and the tasks that still cannot run form the new queue.
 
+use crate::mesh::scatter_gather::CoreQuery;
 use crate::runtime::core::Core;
 use crate::txn::task::ShardTask;
 use base::request::{ForwardedRequest, TxnId};
 use netio::{ConnId, Kernel};
+use shards::read_through::{Holder, Presence};
 
 impl<K: Kernel> Core<K> {
     /// Whether a connection's next request may use this shard now. If not, it must be sent to this
@@ -18,8 +20,20 @@ impl<K: Kernel> Core<K> {
         !self.mesh.has_backlog() && self.clients.get(id).is_none_or(|conn| conn.in_flight == 0)
     }
 
-    /// Runs `task` now, or after the disk, the locks and the earlier waiters that it must wait for.
+    /// Runs `task` now, or after the data, the locks and the earlier waiters that it must wait for.
     pub(crate) fn schedule(&mut self, task: ShardTask) {
+        if self.loads.has_sinks {
+            // A load may be waiting for its sink to catch up, so the sink must not wait for it.
+            if let ShardTask::Query(.., query) = &task
+                && matches!(**query, CoreQuery::ReadSink { .. })
+            {
+                return self.run_task(task);
+            }
+            if self.awaits_loads(&task) {
+                self.executor.holds.enqueue_for_load(task);
+                return self.pass_on_misses();
+            }
+        }
         // The disk is checked before the locks, so that the reads of all waiters overlap. While a
         // script is busy, there is no usable shard to read from.
         if let Some(spiller) = &mut self.spiller
@@ -41,6 +55,20 @@ impl<K: Kernel> Core<K> {
             return self.executor.holds.enqueue(task);
         }
         self.run_task(task);
+    }
+
+    /// Starts the loads that a task needs. A task whose load has failed runs, and is rejected.
+    #[inline(never)]
+    fn awaits_loads(&mut self, task: &ShardTask) -> bool {
+        let now = self.now_ms();
+        let needs = task.needs();
+        let shard = &mut self.executor.shard;
+        let must_wait = needs.require(shard, now) == Presence::Loading;
+        if must_wait {
+            // Otherwise the rows that are still to come could evict the other keys.
+            needs.pin(shard, Holder::Waiters, now);
+        }
+        must_wait
     }
 
     #[inline(always)]
@@ -84,6 +112,7 @@ impl<K: Kernel> Core<K> {
     /// Releases an operation's locks. Their waiters run with the next [`Core::retry_waiters`].
     pub(crate) fn release_locks(&mut self, txn: TxnId) {
         self.executor.holds.unlock(txn);
+        self.executor.shard.unpin_keys(holder_of(txn));
         self.run_key_hooks();
         self.resume_blocked();
     }
@@ -93,9 +122,16 @@ impl<K: Kernel> Core<K> {
         // A task that runs may release locks itself, which calls for another pass.
         while self.executor.holds.needs_retry() {
             let waiters = self.executor.holds.take_waiters();
+            self.executor.shard.begin_load_retry();
             // Blocked clients that a lock has kept from their keys go first.
             self.resume_blocked();
             waiters.into_iter().for_each(|task| self.schedule(task));
+            self.executor.shard.end_load_retry();
         }
     }
+}
+
+/// Who pins the keys of a cross-shard operation, from its grant until it unlocks.
+pub(super) fn holder_of(txn: TxnId) -> Holder {
+    Holder::Lock(txn.core.0, txn.number)
 }

@@ -248,6 +248,14 @@ impl ShardTransfer {
         self.queries.push((from, handle, query));
     }
 
+    /// Removes the deferred parts of `SINK READ`, and returns where their responses go.
+    pub(crate) fn take_sink_reads(&mut self) -> Vec<(CoreId, ReplyHandle)> {
+        let is_sink_read =
+            |(.., query): &mut (_, _, _)| matches!(query, CoreQuery::ReadSink { .. });
+        let reads = self.queries.extract_if(.., is_sink_read);
+        reads.map(|(from, handle, _)| (from, handle)).collect()
+    }
+
     /// Records that an iteration skipped its shard work.
     pub(crate) fn mark_behind(&mut self) {
         self.is_behind = true;
@@ -334,6 +342,7 @@ impl<K: Kernel> Core<K> {
         if std::mem::take(&mut self.transfer.is_behind) {
             self.use_shard();
         }
+        self.apply_fills();
         for (from, message) in std::mem::take(&mut self.transfer.psync_messages) {
             self.with_psync(|psync| psync.on_message(from, message));
         }

@@ -1,6 +1,7 @@
 //! The kinds of work that run on a shard in the request order, and what each must wait for.
 
 use crate::exec::executor::Executor;
+use crate::exec::executor::read_through::{Needs, may_need_loads};
 use crate::mesh::scatter_gather::CoreQuery;
 use crate::replica_set::Member;
 use crate::txn::lock_table::{Footprint, Reach};
@@ -13,10 +14,11 @@ use base::slot_map::CoreId;
 use shards::command::{COMMANDS_BY_NUMBER, Flags, Spread, keys_of};
 use shards::{PartitionId, Shard, Slot};
 use std::ops::Range;
+use std::slice;
 use std::sync::Arc;
 use wire::Args;
 
-/// Work that runs on a shard in the request order, and may have to wait for a lock or the disk.
+/// Work that runs on a shard in the request order, and may have to wait for a lock or its data.
 pub(crate) enum ShardTask {
     /// A blocking request of one of this core's own connections, with its key's hash and slot.
     Blocking(ReplyHandle, u32, Slot, Request),
@@ -92,6 +94,27 @@ impl ShardTask {
         }
     }
 
+    /// The commands whose missing keys must be loaded before it runs.
+    pub(super) fn needs(&self) -> Needs<'_> {
+        let requests = match self {
+            ShardTask::Blocking(.., request) | ShardTask::Request(.., request) => {
+                slice::from_ref(request)
+            }
+            ShardTask::Part(core, txn) => return Needs(txn.plan.commands_on(*core).collect()),
+            ShardTask::Transaction(.., transaction) => &transaction.requests,
+            ShardTask::Lock(lock) => match lock.look.transaction() {
+                Some(transaction) => &transaction.requests[..],
+                None => &[],
+            },
+            ShardTask::Query(.., query) => match &**query {
+                CoreQuery::Pin(request) => slice::from_ref(request),
+                _ => &[],
+            },
+            ShardTask::Barrier | ShardTask::Replay(_) | ShardTask::Fence(_) => &[],
+        };
+        Needs::of(requests)
+    }
+
     /// What it reserves while it waits for the disk. A script on one shard has had no effect
     /// anywhere yet, so requests for keys that it does not declare may go first.
     pub(crate) fn footprint_while_reading(&self) -> Footprint<'_> {
@@ -127,7 +150,10 @@ impl ShardTask {
                 client: Some((*from, handle.conn)),
                 ..transaction.footprint()
             },
-            ShardTask::Query(..) => Footprint::of(Reach::ReadsAll),
+            ShardTask::Query(from, handle, _) => Footprint {
+                client: Some((*from, handle.conn)),
+                ..Footprint::of(Reach::ReadsAll)
+            },
             ShardTask::Barrier => Footprint::of(Reach::Barrier),
             ShardTask::Replay(_) | ShardTask::Fence(_) => Footprint::of(Reach::WritesAll),
         }
@@ -174,6 +200,12 @@ impl Transaction {
             || (executor.shard.is_spill_behind() && self.requests.iter().any(is_writing_script))
     }
 
+    /// Whether it may have to wait for a load.
+    pub(crate) fn may_need_loads(&self, shard: &Shard) -> bool {
+        let mut requests = self.requests.iter();
+        requests.any(|request| may_need_loads(shard, (request.command, request.args(), request.db)))
+    }
+
     /// Whether a follower's shard has [released](Shard::has_released) a declared key. Those of
     /// other shards are unknown to it.
     pub(crate) fn has_released_keys(&self, shard: &Shard) -> bool {
@@ -186,11 +218,18 @@ impl Transaction {
     }
 
     pub(crate) fn footprint(&self) -> Footprint<'_> {
-        let may_use_any_key = |request: &Request| is_script(request) || uses_any_key(request);
-        if self.requests.iter().any(may_use_any_key) {
+        if self.requests.iter().any(uses_any_key) {
             return Footprint::of(Reach::WritesAll);
         }
-        self.declared_footprint()
+        let reach = if self.has_script() {
+            Reach::Script
+        } else {
+            Reach::Keys
+        };
+        Footprint {
+            reach,
+            ..self.declared_footprint()
+        }
     }
 
     fn declared_footprint(&self) -> Footprint<'_> {

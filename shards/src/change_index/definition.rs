@@ -10,6 +10,11 @@ use std::sync::Arc;
 
 /// The version of a definition's encoding, and of the rows of the indexes that hold it.
 const FORMAT: u64 = 1;
+/// The same, followed by a list of options: each has a kind, a consumer's ID and its own bytes. It
+/// needs feature level 6, and is used only if there is an option.
+const FORMAT_WITH_OPTIONS: u64 = 2;
+/// The kind of the option that holds a sink's [`ReadThrough`].
+const READ_THROUGH: u64 = 1;
 /// The limit of each of a namespace's lists: links, sinks and counter prefixes.
 const ITEMS_MAX: usize = 16;
 const PREFIX_BYTES_MAX: usize = 256;
@@ -52,6 +57,23 @@ pub struct Sink {
     pub id: u64,
     pub name: String,
     pub prefix: Vec<u8>,
+    pub read_through: Option<ReadThrough>,
+}
+
+/// The settings of a sink whose rows are [loaded](crate::read_through) when their keys are missing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ReadThrough {
+    /// How long a request waits for a row.
+    pub timeout_ms: u64,
+    /// How long the absence of a row is remembered.
+    pub absent_ms: u64,
+}
+
+impl Sink {
+    /// Whether a key can have both the sink's prefix and this one.
+    pub fn overlaps(&self, prefix: &[u8]) -> bool {
+        self.prefix.starts_with(prefix) || prefix.starts_with(&self.prefix)
+    }
 }
 
 impl Definition {
@@ -93,6 +115,31 @@ impl Definition {
         self.sinks
             .iter()
             .filter(|sink| key.starts_with(&sink.prefix))
+    }
+
+    /// The sinks that read through. Their prefixes do not overlap.
+    pub fn read_through_sinks(&self) -> impl Iterator<Item = &Sink> {
+        self.sinks.iter().filter(|sink| sink.read_through.is_some())
+    }
+
+    /// A key must have one source, and only this region's clients may change it.
+    fn check_read_through(&self) -> Result<(), String> {
+        for sink in self.read_through_sinks() {
+            if self.merges() {
+                return Err(format!(
+                    "the read-through sink {} cannot share its namespace with links or counters",
+                    sink.name
+                ));
+            }
+            let is_rival = |other: &&Sink| other.id != sink.id && other.overlaps(&sink.prefix);
+            if let Some(other) = self.read_through_sinks().find(is_rival) {
+                return Err(format!(
+                    "the prefixes of the read-through sinks {} and {} overlap",
+                    sink.name, other.name
+                ));
+            }
+        }
+        Ok(())
     }
 
     pub(crate) fn is_counter(&self, key: &[u8]) -> bool {
@@ -146,6 +193,7 @@ impl Definition {
         {
             return Err(format!("a prefix has at most {PREFIX_BYTES_MAX} bytes"));
         }
+        next.check_read_through()?;
         let with_old_version = Definition {
             version: self.version,
             ..next.clone()
@@ -171,7 +219,13 @@ impl Definition {
 
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
-        put_numbers(&mut out, [FORMAT, self.version, self.origin]);
+        let options = self.options();
+        let format = if options.is_empty() {
+            FORMAT
+        } else {
+            FORMAT_WITH_OPTIONS
+        };
+        put_numbers(&mut out, [format, self.version, self.origin]);
         put_bytes(&mut out, self.region.as_bytes());
         put_list(&mut out, &self.links, |out, link| {
             put_numbers(out, [link.id, link.expel_after_ms]);
@@ -186,13 +240,51 @@ impl Definition {
         put_list(&mut out, &self.counters, |out, prefix| {
             put_bytes(out, prefix)
         });
+        if format == FORMAT_WITH_OPTIONS {
+            put_list(&mut out, &options, |out, (kind, consumer, bytes)| {
+                put_numbers(out, [*kind, *consumer]);
+                put_bytes(out, bytes);
+            });
+        }
         out
+    }
+
+    /// The kind, the consumer and the bytes of each option.
+    fn options(&self) -> Vec<(u64, u64, Vec<u8>)> {
+        let mut options = Vec::new();
+        for sink in &self.sinks {
+            if let Some(settings) = sink.read_through {
+                let mut bytes = Vec::new();
+                put_numbers(&mut bytes, [settings.timeout_ms, settings.absent_ms]);
+                options.push((READ_THROUGH, sink.id, bytes));
+            }
+        }
+        options
+    }
+
+    /// Decodes and applies one option. `None` if it is malformed or unknown.
+    fn take_option(&mut self, input: &mut &[u8]) -> Option<()> {
+        let [kind, consumer] = take_numbers(input)?;
+        let bytes = &mut take_bytes(input)?;
+        match kind {
+            READ_THROUGH => {
+                let [timeout_ms, absent_ms] = take_numbers(bytes)?;
+                let sink = self.sinks.iter_mut().find(|sink| sink.id == consumer)?;
+                sink.read_through = Some(ReadThrough {
+                    timeout_ms,
+                    absent_ms,
+                });
+            }
+            _ => return None,
+        }
+        bytes.is_empty().then_some(())
     }
 
     /// `None` if it is malformed or has another format.
     pub fn decode(mut bytes: &[u8]) -> Option<Definition> {
         let input = &mut bytes;
-        let [FORMAT, version, origin] = take_numbers(input)? else {
+        let [format @ (FORMAT | FORMAT_WITH_OPTIONS), version, origin] = take_numbers(input)?
+        else {
             return None;
         };
         let region = take_text(input)?;
@@ -211,16 +303,22 @@ impl Definition {
                 id,
                 name: take_text(input)?,
                 prefix: take_bytes(input)?.to_vec(),
+                read_through: None,
             })
         })?;
         let counters = take_list(input, |input| take_bytes(input).map(<[u8]>::to_vec))?;
-        input.is_empty().then_some(Definition {
+        let mut definition = Definition {
             version,
             origin,
             region,
             links,
             sinks,
             counters,
-        })
+        };
+        if format == FORMAT_WITH_OPTIONS {
+            let [count] = take_numbers(input)?;
+            (0..count).try_for_each(|_| definition.take_option(input))?;
+        }
+        input.is_empty().then_some(definition)
     }
 }

@@ -90,6 +90,7 @@ impl Partition<'_> {
         *budget -= self.expire_counters(keys, *budget);
         *budget -= self.collect(*budget);
         *budget -= self.collect_saved(*budget);
+        self.collect_erasures();
         *budget -= self.purge_counters(*budget);
         let has_work = has_status
             || *budget == 0

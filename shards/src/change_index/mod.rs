@@ -21,6 +21,7 @@ mod copy;
 mod counter;
 mod counter_rows;
 mod definition;
+mod erasure;
 mod history;
 mod keys;
 mod link;
@@ -38,7 +39,7 @@ mod sink_cursor;
 mod tests;
 mod version;
 
-pub use definition::{Definition, Definitions, Link, Sink};
+pub use definition::{Definition, Definitions, Link, ReadThrough, Sink};
 pub use link::{Counts, Peer};
 pub use log::Logged;
 pub use maintenance::Backlog;

@@ -217,7 +217,7 @@ impl Partition<'_> {
         }
     }
 
-    fn store_header(&mut self) {
+    pub(super) fn store_header(&mut self) {
         let mut row = Vec::new();
         put_numbers(&mut row, [self.state.clock, self.state.flushed_at]);
         self.rows.set(HEADER, Some(&row));

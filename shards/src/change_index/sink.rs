@@ -2,7 +2,8 @@
 //! by passing it back.
 //!
 //! A partition returns, in this order: the entries that were [saved](super::saved) before its last
-//! flush, that flush, its changes, and the rest of the initial copy.
+//! flush, that flush, its changes, and the rest of the initial copy. An
+//! [erasure](super::erasure) can come at any point, and ends a page.
 
 use super::copy::{BUCKET_COST, CopyCursor};
 use super::history::{NO_HISTORY, Verdict};
@@ -14,6 +15,8 @@ use super::{Partition, Position, Sink, SinkKeys, SinkPage};
 const REPLY_BYTES: usize = if cfg!(test) { 1024 } else { 512 << 10 };
 /// What comparing a key with the sink's prefix costs, in bytes of a reply.
 const KEY_COST: usize = 16;
+/// The end of a page that no erasure follows.
+const NO_END: u64 = u64::MAX;
 
 /// Fills one shard's page from its partitions.
 #[derive(Default)]
@@ -55,11 +58,14 @@ impl Partition<'_> {
         let mut position = self.acknowledge_sink(sink, given);
         builder.page.served += 1;
 
+        let end = self.read_erasures(sink, &mut position, builder);
         // A page's flushes precede its entries, so what was saved before a flush needs an earlier
         // page.
-        let has_saved = self.read_saved(sink, &mut position, builder);
-        if !has_saved {
-            let flushed_at = self.flushed_at();
+        let has_saved = self.read_saved(sink, &mut position, end, builder);
+        let flushed_at = self.flushed_at();
+        if !has_saved && flushed_at > end {
+            position.sequence = end - 1;
+        } else if !has_saved {
             position.sequence = position.sequence.max(flushed_at);
             // A new sink has nothing to delete. Any other copies again, since a swap brings keys
             // that have no changes.
@@ -68,9 +74,9 @@ impl Partition<'_> {
                 builder.page.flushed.push(self.scope.id.0);
             }
             // Reading changes would move the position past the entries that a failed flush saved.
-            let has_later_saved = self.saved_after(position.sequence).next().is_some();
-            if !has_later_saved {
-                self.read_keys(keys, sink, &mut position, builder);
+            let next_saved = self.saved_after(position.sequence).next();
+            if next_saved.is_none_or(|saved| saved.sequence > end) {
+                self.read_keys(keys, sink, &mut position, end, builder);
             }
         }
         builder.page.push_position(self.scope.id, position);
@@ -97,6 +103,7 @@ impl Partition<'_> {
             self.set_progress(sink.id, progress);
             self.collect(COLLECTED_MAX);
             self.collect_saved(COLLECTED_MAX);
+            self.collect_erasures();
             self.events.note();
         }
         Position {
@@ -105,20 +112,40 @@ impl Partition<'_> {
         }
     }
 
-    /// Returns whether the sink had saved entries left to read.
+    /// Adds the erasures that directly follow the position. Returns the sequence of the next one,
+    /// before which the page must end.
+    fn read_erasures(
+        &self,
+        sink: &Sink,
+        position: &mut Position,
+        builder: &mut SinkPageBuilder,
+    ) -> u64 {
+        for erasure in self.erasures_after(sink, position.sequence) {
+            if erasure.sequence > position.sequence + 1 {
+                return erasure.sequence;
+            }
+            let erased = (erasure.prefix.to_vec(), self.scope.id.0);
+            builder.page.erased.push(erased);
+            position.sequence = erasure.sequence;
+        }
+        NO_END
+    }
+
+    /// Returns whether the sink had saved entries before `end` left to read.
     fn read_saved(
         &self,
         sink: &Sink,
         position: &mut Position,
+        end: u64,
         builder: &mut SinkPageBuilder,
     ) -> bool {
         // Entries can also follow the last flush, if a later one has failed. The sink must learn of
         // the flush before it passes it.
         let flushed_at = self.flushed_at();
         let end = if position.sequence < flushed_at {
-            flushed_at
+            flushed_at.min(end)
         } else {
-            u64::MAX
+            end
         };
         let mut has_any = false;
         for saved in self
@@ -138,16 +165,21 @@ impl Partition<'_> {
         has_any
     }
 
-    /// Reads the changes, and then continues the copy.
+    /// Reads the changes before `end`, and then continues the copy.
     fn read_keys(
         &self,
         keys: &mut impl SinkKeys,
         sink: &Sink,
         position: &mut Position,
+        end: u64,
         builder: &mut SinkPageBuilder,
     ) {
         loop {
             let next_change = self.changes_after(position.sequence).next();
+            if end != NO_END && next_change.is_none_or(|(change, _)| change.sequence > end) {
+                position.sequence = end - 1;
+                return;
+            }
             if next_change.is_none() && position.copy.is_done() {
                 builder.page.complete += 1;
                 return;

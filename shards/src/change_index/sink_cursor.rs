@@ -4,6 +4,7 @@ use super::copy::CopyCursor;
 use super::{PARTITIONS, Position, Sink};
 use crate::key::PartitionId;
 use rkyv::{Archive, Deserialize, Serialize};
+use std::collections::BTreeMap;
 use wire::Reply;
 
 pub const SINK_ROLLED_BACK: &str = "this data lacks writes that the sink has read, and would \
@@ -16,6 +17,7 @@ const CURSOR_BYTES: usize = (1 + 2 * PARTITIONS) * size_of::<u64>();
 /// A sink's place in the whole namespace.
 pub struct SinkCursor {
     sink: u64,
+    reads_through: bool,
     /// By partition.
     positions: Vec<Position>,
 }
@@ -28,6 +30,8 @@ pub struct SinkPage {
     pub(super) complete: u16,
     /// The partitions whose keys were all deleted before the entries.
     pub(super) flushed: Vec<u16>,
+    /// Prefixes whose rows in a partition must be deleted before the entries.
+    pub(super) erased: Vec<(Vec<u8>, u16)>,
     pub(super) count: u32,
     /// That many RESP2 arrays.
     pub(super) entries: Vec<u8>,
@@ -64,6 +68,7 @@ impl SinkCursor {
         };
         Some(SinkCursor {
             sink: sink.id,
+            reads_through: sink.read_through.is_some(),
             positions,
         })
     }
@@ -84,13 +89,14 @@ impl SinkCursor {
     }
 
     /// Writes the reply to `SINK READ`: the next cursor, the time, the served and complete
-    /// partitions, the flushed ones, and the entries.
+    /// partitions, the flushed ones, and the entries. A read-through sink also gets the erased
+    /// prefixes, each with its partitions.
     pub fn reply(mut self, pages: &[SinkPage], now: u64, reply: &mut Reply<'_>) {
         if pages.iter().any(|page| page.is_rolled_back) {
             return reply.error(&format!("SUSPENDED {SINK_ROLLED_BACK}"));
         }
         pages.iter().for_each(|page| self.advance(page));
-        reply.array(6);
+        reply.array(6 + usize::from(self.reads_through));
         reply.bulk(&self.encode());
         reply.integer(now as i64);
         reply.integer(pages.iter().map(|page| i64::from(page.served)).sum());
@@ -102,6 +108,9 @@ impl SinkCursor {
             .for_each(|partition| reply.integer((*partition).into()));
         reply.array(pages.iter().map(|page| page.count as usize).sum());
         pages.iter().for_each(|page| reply.raw(&page.entries));
+        if self.reads_through {
+            write_erasures(pages, reply);
+        }
     }
 
     pub(super) fn advance(&mut self, page: &SinkPage) {
@@ -115,5 +124,20 @@ impl SinkCursor {
 
     pub(crate) fn position(&self, partition: PartitionId) -> Position {
         self.positions[usize::from(partition.0)]
+    }
+}
+
+fn write_erasures(pages: &[SinkPage], reply: &mut Reply<'_>) {
+    let mut erased: BTreeMap<&[u8], Vec<u16>> = BTreeMap::new();
+    for (prefix, partition) in pages.iter().flat_map(|page| &page.erased) {
+        erased.entry(prefix).or_default().push(*partition);
+    }
+    reply.array(erased.len());
+    for (prefix, partitions) in erased {
+        reply.array(1 + partitions.len());
+        reply.bulk(prefix);
+        for partition in partitions {
+            reply.integer(partition.into());
+        }
     }
 }

@@ -668,6 +668,7 @@ impl Reader {
     fn new(region: &mut Region, deletes_on_flush: bool) -> Reader {
         region.edit(|definition| {
             definition.sinks.push(Sink {
+                read_through: None,
                 id: definition.version,
                 name: "s".into(),
                 prefix: b"{t}".to_vec(),

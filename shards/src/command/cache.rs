@@ -140,6 +140,7 @@ fn get_any(shard: &mut Shard, call: &mut Call<'_, '_>) -> Option<Unfinished> {
     let command = COMMANDS_BY_NUMBER[usize::from(const { number_of("cache.get") })];
     if call.args.len() > NONBLOCKING_GET_ARGS_MAX
         || (shard.spills() && shard.awaits_disk(command, call.args, call.db, Reader::Request))
+        || shard.may_need_load(call.db, call.key.bytes)
     {
         return Some(Unfinished::Deferred);
     }

@@ -39,6 +39,7 @@ pub mod lists;
 #[doc(hidden)]
 pub mod long_reply;
 mod memcached;
+mod missing_keys;
 pub mod object;
 #[doc(hidden)]
 pub mod properties;

@@ -48,6 +48,11 @@ pub struct Properties {
     /// Whether a request may need the values of its keys. If so, it waits until those on disk are
     /// read.
     pub(crate) uses_value: Condition,
+    /// Whether the existence or the values of its keys can affect a request. If so, it waits for
+    /// those that a sink must [load](crate::read_through).
+    pub(crate) needs_keys: Condition,
+    /// Whether a request gives its key tags.
+    pub(crate) sets_tags: Condition,
     /// Whether a request stores a whole value, although it may read the previous one.
     pub(crate) replaces_value: Condition,
     /// Whether a request writes only if its key does not exist.
@@ -89,6 +94,8 @@ impl Properties {
         overwritten_in_filter: None,
         ignores_old_value: |_| false,
         uses_value: |_| true,
+        needs_keys: |_| true,
+        sets_tags: |_| false,
         replaces_value: |_| false,
         requires_absence: |_| false,
         padded_bytes: |_| 0,

@@ -104,6 +104,7 @@ impl Shard {
             .filter(|db| replaces(command, args, selected, *db))
             .collect();
         for db in replaced {
+            self.forget_rows(db);
             for id in partitions() {
                 self.with_index(db, id, now, |partition, _| partition.record_flush());
             }
@@ -140,7 +141,8 @@ fn without_access(shard: &mut Shard, read: impl FnOnce(&mut Shard)) {
 impl SinkKeys for PartitionKeys<'_> {
     /// Writes `[key]` for a deleted key, and otherwise
     /// `[key, type, expiry time, is DUMP payload, value]`. If that time is the last field's, the
-    /// key's own follows.
+    /// key's own follows. An item under a read-through prefix has that too, and then its encoded
+    /// flags and token.
     fn write_entry(&mut self, key: Key<'_>, out: &mut Vec<u8>) {
         let mut reply = Reply::new(out, Proto::Resp2);
         let Some(record) = self.shard.live_raw_record(self.db, &key, self.now) else {
@@ -154,7 +156,13 @@ impl SinkKeys for PartitionKeys<'_> {
         let read_command = read_command_for(value_type);
         let unix_ms = |time: Option<Deadline>| time.map_or(0, |at| at.0 as i64);
 
-        reply.array(if ends_with_last_field { 6 } else { 5 });
+        let item_prefix = (self.shard.has_source(self.db, key.bytes))
+            .then(|| self.shard.item_prefix(self.db, &key, self.now))
+            .flatten()
+            .map(<[u8]>::to_vec);
+        let has_own_deadline = ends_with_last_field || item_prefix.is_some();
+
+        reply.array(5 + usize::from(has_own_deadline) + usize::from(item_prefix.is_some()));
         reply.bulk(key.bytes);
         reply.bulk(value_type.name().as_bytes());
         reply.integer(unix_ms(ends_at));
@@ -165,8 +173,11 @@ impl SinkKeys for PartitionKeys<'_> {
             read_command.unwrap_or(("DUMP", &[])),
             reply.reborrow(),
         );
-        if ends_with_last_field {
+        if has_own_deadline {
             reply.integer(unix_ms(deadline));
+        }
+        if let Some(item_prefix) = item_prefix {
+            reply.bulk(&item_prefix);
         }
     }
 }

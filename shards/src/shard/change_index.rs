@@ -73,6 +73,7 @@ impl Shard {
                     captured.next_if(|next| next.db == db && next.partition == id)
                 {
                     partition.record_write(keys, &next.key);
+                    keys.shard.forget_row(db, &next.key);
                 }
             });
         }

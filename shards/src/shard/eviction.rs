@@ -289,6 +289,7 @@ impl evict::Host for Shard {
     fn is_pinned(&mut self, victim: &Victim, now: u64) -> bool {
         let key = self.raw_record(victim.entry.handle).key().to_vec();
         self.is_needed_by_change_index(victim.db, &key, now)
+            || self.is_needed_by_read_through(victim.db, &key, now)
     }
 
     #[inline(always)]

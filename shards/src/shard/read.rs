@@ -155,7 +155,7 @@ impl Shard {
     /// Like [`Shard::read_key`], for metadata commands: counts a hit or a miss, but leaves the
     /// access data unchanged. A cold value is not read, and appears empty.
     pub(crate) fn read_metadata(&mut self, db: Db, key: &Key<'_>, now: u64) -> Option<KeyView<'_>> {
-        self.count_lookup(db, key, now)
+        self.count_found(db, key, self.locate_inlined(db, key), now)
             .map(|(_, handle, _)| KeyView::of_raw(self.raw_record(handle)))
     }
 
@@ -177,7 +177,7 @@ impl Shard {
     }
 
     /// Like [`Shard::read_record`]. With `may_defer`, a value that has yet to be read from the disk
-    /// is only prefetched.
+    /// is only prefetched, and a key that may need a [load](crate::read_through) is not looked up.
     #[inline(always)]
     pub(crate) fn read_or_defer(
         &mut self,
@@ -186,7 +186,11 @@ impl Shard {
         now: u64,
         may_defer: bool,
     ) -> Result<Option<(Handle, Record<'_>)>, Deferred> {
-        let Some((place, handle, (access, is_stub))) = self.count_lookup(db, key, now) else {
+        let found = self.locate_inlined(db, key);
+        if may_defer && found.is_none() && self.has_source(db, key.bytes) {
+            return Err(Deferred);
+        }
+        let Some((place, handle, (access, is_stub))) = self.count_found(db, key, found, now) else {
             return Ok(None);
         };
         if is_stub {
@@ -201,13 +205,14 @@ impl Shard {
     /// Counts a hit or a miss. Also returns the live record's access bits, and whether it is a
     /// stub.
     #[inline(always)]
-    fn count_lookup(
+    fn count_found(
         &mut self,
         db: Db,
         key: &Key<'_>,
+        found: Option<(Place, Handle)>,
         now: u64,
     ) -> Option<(Place, Handle, (u32, bool))> {
-        let Some((place, handle)) = self.locate_inlined(db, key) else {
+        let Some((place, handle)) = found else {
             self.note_miss(db, key);
             return None;
         };

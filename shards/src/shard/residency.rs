@@ -28,7 +28,7 @@ use crate::storage::stub::{Form, Stub};
 use crate::storage::table::Place;
 use crate::value::{Type, ValueType, with_type};
 
-/// A read did not happen, because it must wait for the disk.
+/// A read did not happen, because it must wait for the disk or for a load.
 pub(crate) struct Deferred;
 
 // Reading.

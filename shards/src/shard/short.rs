@@ -91,6 +91,9 @@ impl Shard {
         reply: &mut Reply<'_>,
     ) -> bool {
         let Some(handle) = self.first_match(db, key) else {
+            if self.reads_through() {
+                return false;
+            }
             self.note_miss(db, key);
             reply.null();
             return true;
@@ -108,6 +111,9 @@ impl Shard {
     #[inline(always)]
     pub(crate) fn read_short_item(&mut self, db: Db, key: &Key<'_>, now: u64) -> ShortItem<'_> {
         let Some(handle) = self.first_match(db, key) else {
+            if self.reads_through() {
+                return ShortItem::Other;
+            }
             self.note_miss(db, key);
             return ShortItem::Absent;
         };

@@ -133,7 +133,7 @@ impl<K: Kernel> Core<K> {
                     self.executor.holds.enqueue_for_key(&locked, task);
                 } else if self
                     .executor
-                    .awaits_disk(command, request.args(), request.db)
+                    .awaits_data(command, request.args(), request.db)
                 {
                     self.schedule(ShardTask::Blocking(handle, hash, slot, request));
                 } else {

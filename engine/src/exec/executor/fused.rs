@@ -6,6 +6,7 @@
 //! request is the last, so the caller treats it like one that ran alone.
 
 use super::Executor;
+use super::read_through::may_need_loads;
 use crate::exec::admission::shard::Demand;
 use base::request::Job;
 use shards::Shard;
@@ -46,7 +47,7 @@ pub(crate) struct StreakEnd {
     pub(crate) ended_ns: u64,
     /// A large value. The reply then holds only its header, and lacks the final line ending.
     pub(crate) value: Option<SharedBytes>,
-    /// It has not run and has no reply, because it [awaits the disk](Executor::awaits_disk).
+    /// It has not run and has no reply, because it [awaits its data](Executor::awaits_data).
     pub(crate) is_deferred: bool,
 }
 
@@ -118,6 +119,9 @@ impl Executor {
             op => {
                 let handler = fused::handler_of(fused.number);
                 self.repeat::<_, true>(first, streak, out, timing, |shard, call, streak: &S| {
+                    if S::MAY_DEFER && may_need_loads(shard, (fused.number, call.args, call.db)) {
+                        return Some(Unfinished::Deferred);
+                    }
                     match streak.hashed_keys().filter(|_| op != Op::Single) {
                         Some(hashed) => fused::run_hashed(op, shard, call, hashed),
                         None => handler(shard, call),

@@ -137,7 +137,7 @@ impl<'a> Cursor<'a, '_> {
         Some(to)
     }
 
-    /// Sends a request that awaits the disk or has a long reply through this core's queue to
+    /// Sends a request that awaits its data or has a long reply through this core's queue to
     /// itself. The connection's later requests follow it there, which keeps their order and starts
     /// their disk reads too.
     #[inline(never)]
@@ -346,7 +346,7 @@ impl Requests {
                         Some(value) => append_value(output, &value),
                         None => {}
                     }
-                } else if executor.awaits_disk(job.command, job.args, job.db) {
+                } else if executor.awaits_data(job.command, job.args, job.db) {
                     *stamp_ns =
                         executor.end_timing_batch(job.command, *stamp_ns, || kernel.stamp_ns());
                     is_deferred = true;

@@ -446,7 +446,12 @@ impl<S: Server> ScriptHost<'_, S> {
         // For the client of a per-core port, the whole keyspace is that core's shard.
         let sees_own_node = self.node.is_some_and(|node| self.has_shard(node));
         let uses_keyspace = command.spread == Spread::Everywhere && !sees_own_node;
-        if uses_keyspace || request.may_read_undeclared_keys() {
+        // The script has passed the requests that wait for loads, by its declared keys alone. On
+        // transferred shards, it runs after all of them.
+        let overtakes_load = self.transferred_shards.is_empty()
+            && (self.worker().executor.holds)
+                .is_behind_load(keys_of(command, args).map(|at| args.get(at)));
+        if uses_keyspace || overtakes_load || request.may_read_undeclared_keys() {
             return Some(ShardSet::All);
         }
         (!missing.is_empty()).then_some(ShardSet::Cores(missing))

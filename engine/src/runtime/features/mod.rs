@@ -11,6 +11,7 @@ mod moves;
 mod namespaces;
 mod psync;
 mod pubsub;
+mod read_through;
 pub(super) mod regions;
 mod replica_set;
 mod scripting;

@@ -29,6 +29,7 @@ impl<K: Kernel> Core<K> {
             (!is_replica).then_some(self.shared.catalog.get().changes()),
             self.now.wall.0,
         );
+        self.define_read_through();
         self.regions
             .define(&self.executor.shard, &*self.shared, self.id.0);
         let has_rules = !is_replica
@@ -63,8 +64,12 @@ impl<K: Kernel> Core<K> {
         let now = self.now_ms();
         let mut until = Lsn(0);
 
+        // The rows go first, so that no key that the scan has passed is loaded again.
+        let keeps_rows = from == Cursor::default() && !self.erase_rows(db, prefix);
         let (mut erased, found) =
             KeysErased::scan(self.id, &mut self.executor.shard, db, prefix, from, now);
+        // Like a locked key, that calls for another pass.
+        erased.locked += u64::from(keeps_rows);
         for (key, value_type) in found {
             if self.executor.holds.is_held(db, &key) {
                 erased.locked += 1;

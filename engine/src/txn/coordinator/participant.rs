@@ -6,6 +6,7 @@
 use crate::exec::admission::shard::Demand;
 use crate::exec::commit_queue::CommitWaiter;
 use crate::exec::executor::Executor;
+use crate::exec::executor::read_through::Needs;
 use crate::mesh::channels::Channel;
 use crate::mesh::message::CoreMessage;
 use crate::pubsub::group::PushGroup;
@@ -13,6 +14,7 @@ use crate::pubsub::tracking::KeysRead;
 use crate::runtime::core::Core;
 use crate::txn::locks::{Commit, KeyView, LockOutcome, LockReply, LockRequest, ReadKind, Work};
 use crate::txn::runner::Runner;
+use crate::txn::scheduler::holder_of;
 use crate::txn::split::framed;
 use base::request::{DbKey, TxnId};
 use netio::Kernel;
@@ -94,6 +96,13 @@ impl<K: Kernel> Core<K> {
         }
         let slots = self.placement;
         let core = self.id;
+        if let Some(transaction) = transaction.filter(|_| self.executor.shard.reads_through()) {
+            let needs = Needs::of(&transaction.requests);
+            let holder = holder_of(lock.joint);
+            if let Err(error) = needs.admit(&mut self.executor.shard, Some(holder), now) {
+                return Some(LockOutcome::NoRoom(error));
+            }
+        }
         // Quotas are checked against the requests, and only if they add data here.
         let requests = match transaction {
             Some(transaction) if lock.adds => &transaction.requests[..],
@@ -158,6 +167,7 @@ impl<K: Kernel> Core<K> {
         // Unlocking before the commit is safe: whatever builds on this part follows it in the WAL,
         // and so commits with the same barrier or a later one.
         let keys = self.executor.holds.unlock(id);
+        self.executor.shard.unpin_keys(holder_of(id));
         let clock_ms = self.now_ms();
         let read_lsn = if was_transferred {
             self.executor.read_barrier_lsn(clock_ms)

@@ -17,6 +17,7 @@ use super::outcome::{Outcome, ShardSet};
 use super::{Ran, Replies, Transaction, Undo, counters, is_script, visible_shards};
 use crate::condition::Condition;
 use crate::exec::admission::shard::Demand;
+use crate::exec::executor::read_through::Needs;
 use crate::exec::script::{self, ScriptScope};
 use crate::pubsub::tracking::TrackingClient;
 use crate::runtime::core::Core;
@@ -33,6 +34,7 @@ use persistence::wal::buffer::WalBuffer;
 use scripts::Run;
 use shards::command::{COMMANDS_BY_NUMBER, Flags};
 use shards::partitions::RELEASED;
+use shards::read_through::Holder;
 use shards::wal::Lsn;
 
 /// The error for a script aborted by shutdown.
@@ -183,6 +185,26 @@ impl<K: Kernel> Core<K> {
         transaction: &Transaction,
         tracker: Option<TrackingClient>,
     ) -> Ran {
+        if !self.executor.shard.reads_through() {
+            return self.run_on_known_keys(transaction, tracker);
+        }
+        let now = self.now_ms();
+        let needs = Needs::of(&transaction.requests);
+        if let Err(why) = needs.admit(&mut self.executor.shard, Some(Holder::Transaction), now) {
+            return Ran::Finished(Outcome::Refused(why), Lsn(0));
+        }
+        let ran = self.run_on_known_keys(transaction, tracker);
+        // A script that has yielded has taken the shard, and with it the pins.
+        self.executor.shard.unpin_keys(Holder::Transaction);
+        ran
+    }
+
+    #[inline]
+    fn run_on_known_keys(
+        &mut self,
+        transaction: &Transaction,
+        tracker: Option<TrackingClient>,
+    ) -> Ran {
         let now = self.now_ms();
         if self.transfer.is_busy() {
             return Ran::Finished(Outcome::Refused(BUSY), Lsn(0));
@@ -300,6 +322,7 @@ impl<K: Kernel> Core<K> {
             }
             Owner::Connection { core, handle, lock } => {
                 let (outcome, until) = self.return_own_shard(progress, pause, is_aborted);
+                self.executor.shard.unpin_keys(Holder::Transaction);
                 if let Outcome::Done(replies) = &outcome {
                     let client = TrackingClient {
                         core,

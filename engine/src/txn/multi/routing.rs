@@ -97,7 +97,7 @@ impl<K: Kernel> Core<K> {
 }
 
 impl Transaction {
-    /// Whether it needs only the shard of `core`, and must wait for neither a lock nor the disk.
+    /// Whether it needs only the shard of `core`, and must wait for neither a lock nor its data.
     /// Otherwise it must be sent.
     pub(super) fn is_local(&self, core: CoreId, placement: SlotMap, executor: &Executor) -> bool {
         let locks = &executor.holds;
@@ -106,6 +106,7 @@ impl Transaction {
         let must_wait = || {
             (!locks.is_empty() && locks.conflicts(&self.footprint()))
                 || (executor.shard.spills() && self.awaits_disk(executor))
+                || (executor.shard.reads_through() && self.may_need_loads(&executor.shard))
         };
         !is_elsewhere && !must_wait()
     }

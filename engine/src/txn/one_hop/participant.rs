@@ -5,6 +5,7 @@
 
 use super::OneHopTxn;
 use crate::exec::commit_queue::CommitWaiter;
+use crate::exec::executor::read_through::Needs;
 use crate::exec::reply_burst::BURST_TOO_LARGE;
 use crate::mesh::channels::Channel;
 use crate::mesh::message::CoreMessage;
@@ -68,6 +69,17 @@ impl<K: Kernel> Core<K> {
         } else {
             ordered_ms
         };
+        // While any namespace has a sink, writes use locks.
+        if self.executor.shard.reads_through() && txn.writers.is_empty() {
+            let needs = Needs(txn.plan.commands_on(self.id).collect());
+            if let Err(error) = needs.admit(&mut self.executor.shard, None, shard_ms) {
+                if let Some(group) = &txn.pushes {
+                    self.run_key_hooks_in(group.clone(), None);
+                }
+                drop(txn);
+                return self.fail_part(conn_core, slot, error);
+            }
+        }
         // The write runs even if eviction fails. Later writes then use locks, and can be rejected.
         if self.executor.shard.is_over_budget() && txn.plan.has(Flags::DENYOOM) {
             self.txn.one_hop.cannot_evict = !self.executor.ensure_capacity(now);

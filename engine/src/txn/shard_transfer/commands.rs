@@ -4,6 +4,7 @@ use super::{CoreShard, TransferredShard};
 use crate::commands::keyspace::{core_of_cursor, merge_core_replies, pass_cursor_on};
 use crate::exec::admission::shard::{Demand, Owner};
 use crate::exec::executor::Executor;
+use crate::exec::executor::read_through::Needs;
 use crate::txn::dependent::{Decision, Excerpts, db_keys, keys_by_core, needs_shard};
 use crate::txn::locks::Work;
 use crate::txn::runner::Runner;
@@ -45,6 +46,23 @@ fn sole_owner(request: &Request, slots: SlotMap) -> Option<CoreId> {
         named_keys(request.command, request.args()).map(|key| slots.core_of(Slot::of(key)));
     let first = owners.next()?;
     owners.all(|owner| owner == first).then_some(first)
+}
+
+/// Fails if a key must first be loaded. Only the declared keys of a script are sure to be known.
+fn check_loaded(
+    request: &Request,
+    shards: &mut [CoreShard],
+    now: u64,
+) -> Result<(), &'static [u8]> {
+    let mut checked = Ok(());
+    for (_, transferred) in shards {
+        if transferred.shard().reads_through() {
+            let needs = Needs::of(slice::from_ref(request));
+            // All loads start, even after an error.
+            checked = checked.and(needs.admit(transferred.shard(), None, now));
+        }
+    }
+    checked
 }
 
 impl Executor {
@@ -159,7 +177,8 @@ impl<K: Kernel> Runner<'_, K> {
             self.run_on_one(request, true, transferred, now, out);
             return transferred.shard().rank_touched(|_| (rank, 0));
         };
-        if let Err(error) = self.admit_on_several(request, shards, now) {
+        let admitted = self.admit_on_several(request, shards, now);
+        if let Err(error) = admitted.and_then(|()| check_loaded(request, shards, now)) {
             return out.extend_from_slice(error);
         }
         let mut keys = db_keys(request, self.executor.settings.db_count);

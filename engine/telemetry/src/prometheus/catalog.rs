@@ -122,6 +122,8 @@ metrics! {
         "Age of the oldest change that the sink has not acknowledged.";
     SINK_PENDING_CHANGES: Gauge "corewheel_sink_pending_changes" [namespace, sink]
         "Changed keys that the sink has not acknowledged.";
+    SINK_LOADS_TOTAL: Counter "corewheel_sink_loads_total" [namespace, sink, outcome]
+        "Loads of missing keys by a read-through sink: found, absent or failed.";
     CONNECTOR_UP: Gauge "corewheel_connector_up" [namespace, kind, name]
         "1 if the connector of a mirror or sink is in contact with this leader.";
     MIRROR_LAG_SECONDS: Gauge "corewheel_mirror_lag_seconds" [namespace, mirror]

@@ -17,6 +17,12 @@ pub(in crate::command) fn uses_value(args: Args<'_>) -> bool {
     })
 }
 
+/// Whether a storage command depends on what its key holds.
+pub(in crate::command) fn is_conditional(args: Args<'_>) -> bool {
+    Options::of(args)
+        .is_some_and(|options| options.token.is_some() || !matches!(options.mode, Mode::Set))
+}
+
 fn string_at<'s>(shard: &'s Shard, call: &Call<'_, '_>) -> Option<KeyView<'s>> {
     let found = shard.peek_key(call.db, &call.key, call.now);
     found.filter(|found| found.is(Kind::String))

@@ -78,6 +78,7 @@ const COMMANDS: &[Row] = &[
             "Gives up a fill lease, so that another client gets it.",
         ),
     Row::new("cache.set", -5, Shard(cache::set))
+        .sets_tags(|args| has_option(args, 3, &["tags"]))
         .about("7.4.0", "O(log n) in the leases")
         .flags(&[Flags::WRITE, Flags::DENYOOM])
         .key(1, OVERWRITE)

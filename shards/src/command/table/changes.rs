@@ -91,15 +91,29 @@ const REGION: &[Row] = &[
 ];
 
 const SINK: &[Row] = &[
-    definition("sink|create", 4).docs(
-        "name prefix",
-        "Starts to retain the changes of a key prefix, unless this sink exists.",
+    definition("sink|create", -4).docs(
+        "name prefix [READTHROUGH timeout-milliseconds:integer absent-milliseconds:integer]",
+        "Starts to retain the changes of a key prefix, and optionally to load its missing keys.",
     ),
     definition("sink|drop", 3).docs(
         "name",
         "Removes a sink and the changes that it has not read.",
     ),
+    operator("sink|fill", -9)
+        .about("7.4.0", "O(n) in the size of the rows")
+        .attributes(&[Attribute::NeedsLeader])
+        .docs(
+            "name (id:integer key state unix-time-milliseconds payload item-prefix)...",
+            "Answers the misses of a read-through sink. A state is FOUND, ABSENT or INVALID.",
+        ),
     Row::help("sink|help", "7.4.0"),
+    operator("sink|misses", 3)
+        .about("7.4.0", "O(n) in the keys that are being loaded")
+        .attributes(&[Attribute::NeedsLeader])
+        .docs(
+            "name",
+            "Waits up to half a second for keys that a read-through sink must load.",
+        ),
     operator("sink|read", 4)
         .about("7.4.0", "O(n) in the size of the reply")
         .attributes(&[Attribute::NeedsLeader])

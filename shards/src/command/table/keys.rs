@@ -1,6 +1,6 @@
 //! Command table: generic key commands.
 
-use super::arguments::{is_keyword, offset_of};
+use super::arguments::{has_option, is_keyword, offset_of};
 use super::presets::{
     FAST_READ, NONDETERMINISTIC, OVERWRITE, READ, READ_DELETE, READ_METADATA, READ_UPDATE, UPDATE,
 };
@@ -224,6 +224,7 @@ const COMMANDS: &[Row] = &[
             "Renames a key unless the new name exists.",
         ),
     Row::new("restore", -4, Shard(dump::restore))
+        .needs_keys(|args| !has_option(args, 4, &["replace"]))
         .about("2.6.0", "O(n) in the size of the value")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::AMPLIFIES])
         .categories(&[Category::Keyspace, Category::Dangerous])

@@ -109,6 +109,7 @@ const COMMANDS: &[Row] = &[
         .writes(Form::Outcome, Events::Write(Classes::STRING, "set"))
         .level(FeatureLevel::V6)
         .uses_value(write::uses_value)
+        .needs_keys(write::is_conditional)
         .docs(
             "key parameters value",
             "Serves the storage commands; only on the memcached port.",

@@ -132,6 +132,8 @@ impl Row {
         overwritten_in_filter: Option<RangesInValue>;
         ignores_old_value: Condition;
         uses_value: Condition;
+        needs_keys: Condition;
+        sets_tags: Condition;
         replaces_value: Condition;
         requires_absence: Condition;
         padded_bytes: fn(Args<'_>) -> u64;

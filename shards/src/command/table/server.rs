@@ -562,6 +562,7 @@ const MEMORY: &[Row] = &[
         .attributes(&[Attribute::Report])
         .docs("", "Reports memory usage by component."),
     Row::new("memory|usage", -3, Shard(object::memory_usage))
+        .needs_keys(|_| false)
         .uses_value(|_| false)
         .about("4.0.0", "O(1)")
         .flags(&[Flags::READONLY])

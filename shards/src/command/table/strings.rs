@@ -162,6 +162,7 @@ const COMMANDS: &[Row] = &[
             "Reads several strings atomically; missing keys and other types are nil.",
         ),
     Row::new("mset", -3, Shard(strings::mset))
+        .needs_keys(|_| false)
         .uses_value(|_| false)
         .about("1.0.1", "O(n) in the keys")
         .flags(&[Flags::WRITE, Flags::DENYOOM])
@@ -206,6 +207,7 @@ const COMMANDS: &[Row] = &[
             "Sets several strings, or none if any of the keys exists.",
         ),
     Row::new("psetex", 4, Shard(strings::psetex))
+        .needs_keys(|_| false)
         .uses_value(|_| false)
         .about("2.6.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::DENYOOM])
@@ -233,6 +235,12 @@ const COMMANDS: &[Row] = &[
         .ignores_old_value(|args| !has_option(args, 3, &["xx", "keepttl", "ifeq"]))
         .requires_absence(|args| has_option(args, 3, &["nx"]))
         .uses_value(|args| has_option(args, 3, &["get", "ifeq", "ifne", "ifdeq", "ifdne"]))
+        .needs_keys(|args| {
+            const CONDITIONS: &[&str] = &[
+                "nx", "xx", "get", "keepttl", "ifeq", "ifne", "ifdeq", "ifdne",
+            ];
+            has_option(args, 3, CONDITIONS)
+        })
         .key_access(set_access)
         .docs(
             "key value [NX | XX | IFEQ ifeq-value | IFNE ifne-value | IFDEQ ifdeq-digest | IFDNE \
@@ -241,6 +249,7 @@ const COMMANDS: &[Row] = &[
             "Sets a key to a string, with an optional condition and TTL.",
         ),
     Row::new("setex", 4, Shard(strings::setex))
+        .needs_keys(|_| false)
         .uses_value(|_| false)
         .about("2.0.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::DENYOOM])

@@ -5,7 +5,14 @@ use crate::tidy::scan::word_positions;
 use crate::tidy::{File, Finding};
 
 /// Subsystems that any other may import, and that import none.
-const FOUNDATION: &[&str] = &["condition", "connectors", "shares", "tags", "watches"];
+const FOUNDATION: &[&str] = &[
+    "condition",
+    "connectors",
+    "loads",
+    "shares",
+    "tags",
+    "watches",
+];
 
 /// Each feature, with the only subsystems that it may import besides the foundation.
 const FEATURES: &[(&str, &[&str])] = &[

@@ -44,6 +44,7 @@ pub(super) const STACK: Stack = Stack {
                 "modified_keys",
                 "propagation",
                 "quota",
+                "read_through",
                 "store_host",
                 "system",
                 "undo",

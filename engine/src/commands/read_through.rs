@@ -1,0 +1,126 @@
+//! The parts of `SINK` by which a connector serves the loads of a read-through sink.
+
+use super::CommandContext;
+use crate::loads::{Condition, Fill, LoadQuery, Row};
+use crate::mesh::scatter_gather::{CoreQuery, CoreResponse};
+use base::request::Request;
+use netio::Kernel;
+use shards::change_index::{ReadThrough, Sink};
+use shards::command::errors;
+use shards::number::parse_u64;
+use shards::read_through::Miss;
+use shards::{Db, Slot};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// How long `SINK MISSES` waits for one.
+const WAIT_MS: u64 = 500;
+const TIMEOUT_MS_MIN: u64 = 100;
+const TIMEOUT_MS_MAX: u64 = 60_000;
+const ABSENT_MS_MAX: u64 = 3_600_000;
+/// The arguments of each row in `SINK FILL`.
+const ROW_ARGUMENTS: usize = 6;
+
+/// The options of `SINK CREATE`.
+pub(super) fn parse_settings(options: &[&[u8]]) -> Result<Option<ReadThrough>, String> {
+    let (timeout, absent) = match options {
+        [] => return Ok(None),
+        [name, timeout, absent] if name.eq_ignore_ascii_case(b"readthrough") => (timeout, absent),
+        _ => return Err(errors::SYNTAX.into()),
+    };
+    let timeout_ms = parse_u64(timeout)
+        .filter(|ms| (TIMEOUT_MS_MIN..=TIMEOUT_MS_MAX).contains(ms))
+        .ok_or_else(|| {
+            format!("ERR the timeout must be {TIMEOUT_MS_MIN} to {TIMEOUT_MS_MAX} milliseconds")
+        })?;
+    let absent_ms = parse_u64(absent)
+        .filter(|ms| *ms <= ABSENT_MS_MAX)
+        .ok_or_else(|| format!("ERR the absence must last 0 to {ABSENT_MS_MAX} milliseconds"))?;
+    Ok(Some(ReadThrough {
+        timeout_ms,
+        absent_ms,
+    }))
+}
+
+/// `SINK MISSES name`: replies with a load's ID and its key, for each.
+pub(super) fn misses<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    db: Db,
+    sink: &Sink,
+    settings: ReadThrough,
+) {
+    let condition = Condition::Misses((db, sink.id), settings);
+    let query = LoadQuery::Await(condition, ctx.now_ms() + WAIT_MS);
+    ctx.scatter_to(
+        &[ctx.core_id()],
+        CoreQuery::Loads(query),
+        Box::new(|_, responses, reply| {
+            let misses = match responses.into_iter().next() {
+                Some(CoreResponse::Misses(misses)) => misses,
+                _ => Vec::new(),
+            };
+            reply.array(2 * misses.len());
+            for miss in misses {
+                reply.integer(miss.id as i64);
+                reply.bulk(&miss.key);
+            }
+        }),
+    );
+}
+
+/// `SINK FILL name (id key state expiry payload item-prefix)...`: replies with the number of rows
+/// that were still wanted.
+pub(super) fn fill<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    sink: &Sink,
+) -> Result<(), String> {
+    let args: Vec<&[u8]> = request.args().iter_from(3).collect();
+    let (rows, []) = args.as_chunks::<ROW_ARGUMENTS>() else {
+        return Err(errors::SYNTAX.into());
+    };
+    let fills: Option<Vec<Fill>> = rows
+        .iter()
+        .map(|row| parse_fill(request.db, sink, row))
+        .collect();
+    let mut fills = fills.ok_or(errors::SYNTAX)?;
+    let now_ms = ctx.now_ms();
+    ctx.shared()
+        .loads
+        .answer((request.db, sink.id), &mut fills, now_ms);
+
+    let count = fills.len() as i64;
+    let slot_map = ctx.slot_map();
+    let owners = fills
+        .iter()
+        .map(|fill| slot_map.core_of(Slot::of(&fill.miss.key)));
+    // With this core, the list is never empty.
+    let cores: BTreeSet<_> = owners.chain([ctx.core_id()]).collect();
+    ctx.scatter_to(
+        &Vec::from_iter(cores),
+        CoreQuery::Loads(LoadQuery::Fill(fills.into_iter().map(Arc::new).collect())),
+        Box::new(move |_, _, reply| reply.integer(count)),
+    );
+    Ok(())
+}
+
+fn parse_fill(db: Db, sink: &Sink, row: &[&[u8]; ROW_ARGUMENTS]) -> Option<Fill> {
+    let &[id, key, state, expires_at, payload, item_prefix] = row;
+    let row = match &state.to_ascii_lowercase()[..] {
+        b"found" => Row::Found {
+            expires_at: expires_at.into(),
+            payload: payload.into(),
+            item_prefix: item_prefix.into(),
+        },
+        b"absent" => Row::Absent,
+        b"invalid" => Row::Invalid,
+        _ => return None,
+    };
+    let miss = Miss {
+        db,
+        sink: sink.id,
+        id: parse_u64(id)?,
+        key: key.into(),
+    };
+    Some(Fill { miss, row })
+}
