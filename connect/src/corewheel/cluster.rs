@@ -17,6 +17,9 @@ pub(crate) struct Cluster {
     pub(crate) config: Arc<Config>,
     /// A key in each partition that the user may read.
     pub(crate) partition_keys: Arc<[String]>,
+    /// Whether the partitions' keys are under this connector's read-through prefix, where `EXISTS`
+    /// would wait for the connector itself.
+    pub(crate) probes_without_loading: bool,
     /// The nodes that the last discovery by any clone found.
     known_nodes: Arc<Mutex<BTreeSet<Address>>>,
     /// The leader of each partition, or `None` while it has none. Empty before discovery.
@@ -48,6 +51,7 @@ impl Cluster {
         Cluster {
             config: Arc::new(config),
             partition_keys: partition::keys(key_prefix).into(),
+            probes_without_loading: false,
             known_nodes: Arc::default(),
             owners: Vec::new(),
             connections: BTreeMap::new(),
@@ -132,6 +136,11 @@ impl Cluster {
         shares.into_values().collect()
     }
 
+    /// The leaders that the last discovery found.
+    pub(crate) fn leaders(&self) -> BTreeSet<&Address> {
+        self.owners.iter().flatten().collect()
+    }
+
     /// The connection to a partition's leader. Call it within [`Cluster::attempt`].
     pub(crate) fn owner(&mut self, partition: usize) -> Result<&mut Connection> {
         let leader = self.owners[partition]
@@ -202,12 +211,17 @@ impl Cluster {
         let probes: Vec<u8> = self
             .partition_keys
             .iter()
-            .flat_map(|key| ArgList::of(&["EXISTS", key]).request())
+            .flat_map(|key| match self.probes_without_loading {
+                true => ArgList::of(&["MEMORY", "USAGE", key]).request(),
+                false => ArgList::of(&["EXISTS", key]).request(),
+            })
             .collect();
         let connection = self.node(node.clone())?;
         connection.send(&probes)?;
         let read_owner = |_| match connection.receive_unchecked()? {
             Reply::Error(text) if Code::of(&text) == Code::ClusterDown => Ok(None),
+            // Only the owner tries to load a key, or holds it for a move.
+            Reply::Error(text) if Code::of(&text) == Code::TryAgain => Ok(Some(node.clone())),
             reply => match reply.redirect() {
                 Some(leader) => Ok(Address::parse(&leader.address())),
                 None => connection.check(reply).map(|_| Some(node.clone())),

@@ -31,7 +31,7 @@ impl EvictionCheck {
             Ok(settings) if settings.evicts => {
                 format!(
                     "namespace {namespace} evicts keys, so {RISK}. To prevent that, run: NAMESPACE \
-                     CONFIG {namespace} eviction noeviction"
+                     CONFIG {namespace} eviction noeviction, or pass --read-through"
                 )
             }
             Ok(_) => {

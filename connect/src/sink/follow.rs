@@ -9,6 +9,7 @@ use super::eviction::EvictionCheck;
 use super::gaps::Gaps;
 use super::page::{Page, SinkId, sink_of};
 use super::progress::Progress;
+use super::read_through::{Loaders, Source};
 use super::retry::retry;
 use super::table::Table;
 use super::{SinkOptions, registry};
@@ -23,6 +24,9 @@ use std::time::{Duration, Instant};
 use wire::{ArgList, Code};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// Under a read-through sink, memory is usually full, and a page's keys cannot be evicted until the
+/// next read acknowledges them.
+const URGENT_POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// How often expired rows are deleted, and missing partitions are looked for.
 const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(500);
 /// A standby resumes when the stored cursor has not changed for this long.
@@ -33,6 +37,8 @@ const LATE_COMMITS_MAX: usize = 1;
 
 pub(crate) fn run(options: &SinkOptions) -> Result<()> {
     let (location, mut cluster) = options.endpoints.resolve(&options.prefix)?;
+    let location = Arc::new(location);
+    cluster.probes_without_loading = options.read_through;
     let is_continuous = !options.once && !options.drop;
     for signal in [SIGTERM, SIGINT] {
         signal_hook::flag::register_conditional_shutdown(
@@ -46,6 +52,13 @@ pub(crate) fn run(options: &SinkOptions) -> Result<()> {
     let mut progress = Progress::default();
     let mut eviction = EvictionCheck::default();
     let mut gaps = Gaps::default();
+    let mut loaders = (options.read_through && is_continuous).then(|| {
+        Loaders::new(Source {
+            location: location.clone(),
+            table: options.endpoints.table.clone(),
+            prefix: options.prefix.clone(),
+        })
+    });
     retry(
         options.endpoints.retry_limit(is_continuous),
         |has_progressed| {
@@ -77,6 +90,7 @@ pub(crate) fn run(options: &SinkOptions) -> Result<()> {
                     progress: &mut progress,
                     eviction: &mut eviction,
                     gaps: &mut gaps,
+                    loaders: loaders.as_mut(),
                 };
                 session.follow(has_progressed)
             })
@@ -109,9 +123,13 @@ fn create_sink(
         table.create()?;
         registry::reset_cursors(table)?;
     }
-    cluster
-        .owner(0)?
-        .call(&ArgList::of(&["SINK", "CREATE", &name, table.prefix]))?;
+    let mut create = ArgList::of(&["SINK", "CREATE", &name, table.prefix]);
+    if options.read_through {
+        create.push("READTHROUGH");
+        create.push(options.load_timeout_ms.to_string());
+        create.push(options.absent_ms.to_string());
+    }
+    cluster.owner(0)?.call(&create)?;
     table.database.execute("COMMIT")?;
     Ok(name)
 }
@@ -150,6 +168,7 @@ struct Session<'a> {
     progress: &'a mut Progress,
     eviction: &'a mut EvictionCheck,
     gaps: &'a mut Gaps,
+    loaders: Option<&'a mut Loaders>,
 }
 
 impl Session<'_> {
@@ -157,18 +176,31 @@ impl Session<'_> {
         let mut maintained_at = Instant::now();
         let mut epochs = None;
         loop {
-            self.eviction.poll(self.cluster)?;
+            if !self.options.read_through {
+                self.eviction.poll(self.cluster)?;
+            }
             let mut served = 0;
             let mut complete = 0;
             let mut now_ms = u64::MAX;
+            let mut has_changes = false;
+            let was_check_due = std::mem::take(&mut self.gaps.is_check_due);
             for share in self.cluster.by_group(0..partition::COUNT) {
                 let page = self.transfer_page(share[0])?;
+                // Not before a page has shown that the table belongs to this cluster.
+                if let Some(loaders) = &mut self.loaders {
+                    loaders.follow(self.cluster, &self.name)?;
+                }
                 served += page.served;
                 complete += page.complete;
+                has_changes |= !page.changes.is_empty();
                 now_ms = now_ms.min(page.now_ms);
             }
             *has_progressed = true;
             let is_caught_up = complete == partition::COUNT && served == complete;
+            // This pass has acknowledged the page that started the copy.
+            if was_check_due && !self.gaps.is_check_due {
+                self.gaps.check_long_keys(self.cluster, self.table.prefix)?;
+            }
             let is_done =
                 self.options.once && is_caught_up && self.is_map_unchanged(&mut epochs)?;
             if is_done || maintained_at.elapsed() >= MAINTENANCE_INTERVAL {
@@ -183,7 +215,12 @@ impl Session<'_> {
                 return Ok(());
             }
             if complete == served {
-                sleep(POLL_INTERVAL);
+                let is_urgent = self.options.read_through && has_changes;
+                sleep(if is_urgent {
+                    URGENT_POLL_INTERVAL
+                } else {
+                    POLL_INTERVAL
+                });
             }
         }
     }
@@ -207,7 +244,10 @@ impl Session<'_> {
                 );
                 page.flushed.clear();
             }
-            if starts_copy {
+            if starts_copy && self.options.read_through {
+                // The check's `SCAN` could wait behind a load, which waits for this page.
+                self.gaps.is_check_due = true;
+            } else if starts_copy {
                 self.gaps.check_long_keys(self.cluster, self.table.prefix)?;
             }
             let is_empty =

@@ -11,6 +11,8 @@ const KEY_BYTES_MAX: usize = 16 << 10;
 #[derive(Default)]
 pub(super) struct Gaps {
     has_found_any: bool,
+    /// A copy has started, and its check has been put off.
+    pub(super) is_check_due: bool,
 }
 
 impl Gaps {

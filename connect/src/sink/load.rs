@@ -2,10 +2,10 @@
 //! batches.
 
 use super::database::Cell;
-use super::page::VALUE_BYTES_MAX;
 use super::retry::retry;
+use super::row::StoredRow;
 use super::table::Table;
-use super::{LoadOptions, PROGRESS_INTERVAL, describe_key, value};
+use super::{LoadOptions, PROGRESS_INTERVAL, describe_key};
 use crate::corewheel::cluster::Cluster;
 use crate::corewheel::partition;
 use crate::corewheel::resp::Reply;
@@ -74,35 +74,18 @@ struct Restore {
 
 impl Restore {
     fn of_row(row: &[Cell<'_>], replace: bool) -> std::result::Result<Restore, String> {
-        let &[Some(key), Some(kind), Some(value), expires_at] = row else {
-            return Err("the type or the value is NULL".into());
-        };
-        if value.len() > VALUE_BYTES_MAX {
-            return Err(format!("the value exceeds {} MiB", VALUE_BYTES_MAX >> 20));
-        }
-        let parse_time = |text| {
-            String::from_utf8_lossy(text)
-                .parse()
-                .ok()
-                .filter(|time| *time > 0)
-        };
-        let expires_at = expires_at
-            .map(|text| {
-                parse_time(text).ok_or("expires_at must be NULL or Unix time in milliseconds")
-            })
-            .transpose()?;
-        let (value, key_expires_at) = value::decode(&String::from_utf8_lossy(kind), value)?;
+        let row = StoredRow::parse(row)?;
         let mut args = ArgList::of(&["RESTORE"]);
-        args.push(key);
-        args.push(key_expires_at.or(expires_at).unwrap_or(0).to_string());
-        args.push(value.into_payload());
+        args.push(row.key);
+        args.push(row.key_expires_at.to_string());
+        args.push(row.payload);
         args.push("ABSTTL");
         if replace {
             args.push("REPLACE");
         }
         Ok(Restore {
-            key: key.into(),
-            expires_at,
+            key: row.key.into(),
+            expires_at: row.expires_at,
             request: args.request(),
         })
     }

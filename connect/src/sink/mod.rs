@@ -8,8 +8,10 @@ pub(crate) mod load;
 mod options;
 pub(crate) mod page;
 mod progress;
+mod read_through;
 mod registry;
 mod retry;
+mod row;
 mod table;
 pub(crate) mod value;
 

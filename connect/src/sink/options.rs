@@ -12,6 +12,7 @@ const RETRY_SECONDS: u64 = 30;
 const SINK_EXAMPLES: &str = "Examples:
   corewheel connect sink sqlite:///var/lib/app/keys.db --prefix user:
   corewheel connect sink postgres://app@db/shop --prefix cart: --from rediss://cache/shop
+  corewheel connect sink postgres://app@db/shop --prefix cart: --read-through
 
 The server retains changes for a stopped sink until you remove it with --drop.";
 
@@ -32,6 +33,27 @@ pub(crate) struct SinkOptions {
     /// Exit once the table has caught up; the server keeps retaining changes
     #[arg(long)]
     pub(super) once: bool,
+    /// Load a missing key's row before a command uses the key, so that the namespace may evict
+    #[arg(long)]
+    pub(super) read_through: bool,
+    /// How long a command waits for a row before it fails
+    #[arg(
+        long,
+        value_name = "MS",
+        default_value_t = 3000,
+        requires = "read_through"
+    )]
+    #[arg(value_parser = clap::value_parser!(u64).range(100..=60_000))]
+    pub(super) load_timeout_ms: u64,
+    /// How long the server remembers that a key has no row
+    #[arg(
+        long,
+        value_name = "MS",
+        default_value_t = 1000,
+        requires = "read_through"
+    )]
+    #[arg(value_parser = clap::value_parser!(u64).range(..=3_600_000))]
+    pub(super) absent_ms: u64,
     /// Let FLUSHDB, FLUSHALL and SWAPDB delete the rows, including those of evicted keys
     #[arg(long)]
     pub(super) delete_on_flush: bool,

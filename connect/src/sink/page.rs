@@ -18,6 +18,8 @@ pub(crate) struct Page {
     pub(super) complete: usize,
     /// The partitions whose keys were all deleted before the changes.
     pub(super) flushed: BTreeSet<usize>,
+    /// Prefixes whose rows in these partitions were erased before the changes.
+    pub(super) erased: BTreeMap<Vec<u8>, BTreeSet<usize>>,
     /// The last state of each key; `None` if it is deleted.
     pub(crate) changes: BTreeMap<Vec<u8>, Option<Row>>,
 }
@@ -37,16 +39,33 @@ impl Page {
             complete,
             Reply::Array(flushed),
             Reply::Array(entries),
+            of_read_through @ ..,
         ] = reply.items()
         else {
             return Err(malformed());
         };
+        let erasures = match of_read_through {
+            [] => None,
+            [Reply::Array(erasures)] => Some(erasures),
+            _ => return Err(malformed()),
+        };
+        let mut erased = BTreeMap::new();
+        for erasure in erasures.into_iter().flatten() {
+            let [Reply::Scalar(prefix), partitions @ ..] = erasure.items() else {
+                return Err(malformed());
+            };
+            let partitions = partitions.iter().map(number).collect::<Result<_>>()?;
+            erased.insert(prefix.clone(), partitions);
+        }
+        let reads_through = erasures.is_some();
         let mut changes = BTreeMap::new();
         for entry in entries {
             let [Reply::Scalar(key), state @ ..] = entry.items() else {
                 return Err(malformed());
             };
-            let row = (!state.is_empty()).then(|| Row::parse(state)).transpose();
+            let row = (!state.is_empty())
+                .then(|| Row::parse(state, reads_through))
+                .transpose();
             changes.insert(
                 key.clone(),
                 row.map_err(|error| error.about(describe_key(key)))?,
@@ -59,14 +78,15 @@ impl Page {
             served: number(served)?,
             complete: number(complete)?,
             flushed,
+            erased,
             changes,
         })
     }
 }
 
 impl Row {
-    fn parse(state: &[Reply]) -> Result<Row> {
-        let [kind, expires_at, is_dump, reply, key_expires_at @ ..] = state else {
+    fn parse(state: &[Reply], reads_through: bool) -> Result<Row> {
+        let [kind, expires_at, is_dump, reply, extras @ ..] = state else {
             return Err(malformed());
         };
         let bytes = |reply: &Reply| reply.bytes().to_vec();
@@ -94,7 +114,15 @@ impl Row {
             ),
             _ => return Err(malformed()),
         };
-        let value = value::encode(value, key_expires_at.first().map(number).transpose()?);
+        let (kind, value) = match (value, extras) {
+            (Value::String(text), [_, item_prefix]) if reads_through => {
+                (value::ITEM, value::encode_item(&text, item_prefix.bytes()))
+            }
+            (value, _) => {
+                let key_expires_at = extras.first().map(number).transpose()?;
+                (kind.text(), value::encode(value, key_expires_at))
+            }
+        };
         if value.len() > VALUE_BYTES_MAX {
             return Err(Error::Fatal(format!(
                 "the value exceeds {} MiB; shrink or delete the key",
@@ -102,7 +130,7 @@ impl Row {
             )));
         }
         Ok(Row {
-            kind: kind.text().into(),
+            kind: kind.into(),
             value,
             expires_at: (number::<i64>(expires_at)? != 0).then(|| expires_at.text().into()),
         })

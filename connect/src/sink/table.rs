@@ -4,6 +4,9 @@ use super::database::{Database, Visitor};
 use super::page::Page;
 use crate::corewheel::partition;
 use crate::error::Result;
+use std::collections::BTreeSet;
+
+const COLUMNS: &str = "key, type, value, CAST(expires_at AS text)";
 
 /// The rows of a table whose keys have a prefix.
 pub(super) struct Table<'a> {
@@ -28,20 +31,16 @@ impl Table<'_> {
 
     /// Call it within a transaction.
     pub(super) fn apply(&mut self, page: &Page) -> Result<()> {
-        let delete = format!(r#"DELETE FROM "{}" WHERE key = $1"#, self.name);
-        if page.flushed.len() == partition::COUNT {
-            self.database.query(
-                &format!("DELETE {}", self.selection()),
-                &[self.prefix.as_bytes()],
-            )?;
-        } else if !page.flushed.is_empty() {
-            let is_flushed = |key: &[u8]| page.flushed.contains(&partition::of_key(key));
-            self.database.delete_selected(
-                &format!("SELECT key {}", self.selection()),
-                self.prefix.as_bytes(),
-                &is_flushed,
-                &delete,
-            )?;
+        self.delete_prefix(self.prefix.as_bytes(), &page.flushed)?;
+        for (prefix, partitions) in &page.erased {
+            // Other sinks may share the table.
+            let own_prefix = self.prefix.as_bytes();
+            let narrower = if prefix.starts_with(own_prefix) {
+                prefix
+            } else {
+                own_prefix
+            };
+            self.delete_prefix(narrower, partitions)?;
         }
         let mut deleted = Vec::new();
         let mut written = Vec::new();
@@ -63,8 +62,26 @@ impl Table<'_> {
             self.name,
             self.database.dialect().unique_key
         );
-        self.database.run(&delete, &deleted, &mut |_| Ok(()))?;
+        self.database
+            .run(&self.deletion(), &deleted, &mut |_| Ok(()))?;
         self.database.run(&upsert, &written, &mut |_| Ok(()))
+    }
+
+    /// Deletes the rows under a prefix that belong to these partitions.
+    fn delete_prefix(&mut self, prefix: &[u8], partitions: &BTreeSet<usize>) -> Result<()> {
+        match partitions.len() {
+            0 => Ok(()),
+            partition::COUNT => {
+                let sql = format!("DELETE {}", self.selection());
+                self.database.query(&sql, &[prefix]).map(drop)
+            }
+            _ => self.database.delete_selected(
+                &format!("SELECT key {}", self.selection()),
+                prefix,
+                &|key| partitions.contains(&partition::of_key(key)),
+                &self.deletion(),
+            ),
+        }
     }
 
     /// Needs no fencing: if a key's expiry time was extended, that change writes the whole row
@@ -84,12 +101,20 @@ impl Table<'_> {
 
     /// Streams a snapshot of the four columns.
     pub(super) fn scan(&mut self, visit: Visitor<'_>) -> Result<()> {
-        let sql = format!(
-            "SELECT key, type, value, CAST(expires_at AS text) {}",
-            self.selection()
-        );
+        let sql = format!("SELECT {COLUMNS} {}", self.selection());
         self.database
             .run(&sql, &[vec![Some(self.prefix.as_bytes())]], visit)
+    }
+
+    /// Streams the same columns of those of these keys that have a row.
+    pub(super) fn find(&mut self, keys: &[&[u8]], visit: Visitor<'_>) -> Result<()> {
+        let sql = format!(r#"SELECT {COLUMNS} FROM "{}" WHERE key = $1"#, self.name);
+        let runs: Vec<_> = keys.iter().map(|key| vec![Some(*key)]).collect();
+        self.database.run(&sql, &runs, visit)
+    }
+
+    fn deletion(&self) -> String {
+        format!(r#"DELETE FROM "{}" WHERE key = $1"#, self.name)
     }
 
     fn selection(&self) -> String {

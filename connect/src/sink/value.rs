@@ -5,6 +5,9 @@ use crate::corewheel::dump::Value;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::{Value as Json, json};
 
+/// The type of a string that has memcached flags, a CAS token or a freshness time. Only a
+/// read-through sink stores them.
+pub(super) const ITEM: &str = "item";
 const KEY_EXPIRES_AT: &str = "key_expires_at";
 
 /// `None` for binary data. That includes NUL, which `jsonb` rejects and at which SQLite's text
@@ -18,8 +21,6 @@ pub(super) fn as_text(bytes: &[u8]) -> Option<&str> {
 /// `key_expires_at` is set for a hash that expires with its last field. It is the key's own expiry
 /// time, or 0.
 pub(crate) fn encode(value: Value, key_expires_at: Option<i64>) -> Vec<u8> {
-    let binary = |bytes: &[u8]| json!({ "base64": BASE64_STANDARD.encode(bytes) });
-    let element = |bytes: &[u8]| as_text(bytes).map_or_else(|| binary(bytes), Json::from);
     let score = |score: f64| {
         if score.is_finite() {
             json!(score)
@@ -55,6 +56,29 @@ pub(crate) fn encode(value: Value, key_expires_at: Option<i64>) -> Vec<u8> {
             .collect(),
     };
     json.to_string().into_bytes()
+}
+
+/// `prefix` is opaque to the connector.
+pub(super) fn encode_item(value: &[u8], prefix: &[u8]) -> Vec<u8> {
+    let json = json!({ "value": element(value), "prefix": binary(prefix) });
+    json.to_string().into_bytes()
+}
+
+fn element(bytes: &[u8]) -> Json {
+    as_text(bytes).map_or_else(|| binary(bytes), Json::from)
+}
+
+fn binary(bytes: &[u8]) -> Json {
+    json!({ "base64": BASE64_STANDARD.encode(bytes) })
+}
+
+/// Returns the string and its prefix.
+pub(super) fn decode_item(bytes: &[u8]) -> Result<(Value, Vec<u8>), String> {
+    let json: Json = serde_json::from_slice(bytes).unwrap_or_default();
+    let value = decode_element(&json["value"]).map(Value::String);
+    value
+        .zip(decode_binary(&json["prefix"]))
+        .ok_or_else(|| "an item must be a JSON object with a value and a prefix".into())
 }
 
 pub(crate) fn decode(kind: &str, bytes: &[u8]) -> Result<(Value, Option<i64>), String> {
