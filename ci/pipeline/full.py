@@ -50,6 +50,7 @@ def instructions(server: Job) -> list[Job]:
     count = "python3 ci/perf/request_instructions.py"
     return [
         Job("instructions/release", f'{count} "$COREWHEEL" --baseline release', (server, valgrind)),
+        Job("instructions/read_through", 'python3 ci/perf/read_through_instructions.py "$COREWHEEL"', (server, valgrind)),
         Job("instructions/dist", f"{count} target/dist/corewheel --baseline dist", (dist, valgrind)),
         Job("instructions/debug", f"{plain_build}\n{count} target/debug/corewheel --baseline debug", (valgrind,)),
     ]

@@ -41,6 +41,7 @@ def long_connect(server: Job, connectors: Job) -> list[Job]:
     return [
         *(Job(f"connect/long_{name}", f"python3 {path}", needs) for name, path in paths.items()),
         *(Job(f"connect/long_{name}_18", f"{on_18} {path}", (*needs, tools.POSTGRES_18)) for name, path in paths.items()),
+        Job("connect/long_read_through", "python3 ci/connect/full/read_through.py", needs),
         Job("connect/long_schema_18", f"{on_18} ci/connect/schema.py", (*needs, tools.POSTGRES_18)),
     ]
 
