@@ -1,11 +1,14 @@
 """`corewheel connect run` runs the connector that a file describes."""
 
+import os
 import re
 import subprocess
 import tomllib
 from pathlib import Path
 
+from connect._sink import Sink, Sqlite
 from judge.connectors import CONNECT, Mirror, Source, corewheel, new_source
+from judge.polling import wait_for
 from judge.suite import run_functions, temporary_directory, with_fixture
 
 ROOT = Path(__file__).parents[2]
@@ -30,8 +33,31 @@ def a_file_runs_a_mirror(source: Source) -> None:
             mirror.wait_equal(source, server, prefix="row:")
 
 
+def the_heartbeat_outlasts_waits_and_outages(source: Source) -> None:
+    def wait_beats(*files: Path) -> None:
+        for file in files:
+            os.utime(file, (0, 0))
+        wait_for("heartbeats", lambda: all(file.stat().st_mtime > 0 for file in files))
+
+    with corewheel() as server, temporary_directory() as folder, source.connect() as writer:
+        Sink(Sqlite(), server, heartbeat_file=folder / "missing/sink").refuses("cannot write", status=2)
+        files = [folder / "mirror", folder / "sink"]
+        writer.execute("BEGIN; INSERT INTO t VALUES (1)")
+        with Mirror(source, server, heartbeat_file=files[0]) as mirror, Sink(Sqlite(), server, heartbeat_file=files[1]) as sink:
+            mirror.wait_log("waits for open transactions")
+            sink.wait_log()
+            wait_beats(*files)
+            writer.execute("COMMIT")
+            mirror.wait_log()
+            wait_beats(*files)
+            server.stop()
+            sink.wait_log("retrying")
+            wait_beats(*files)
+            server.start()
+
+
 def the_documented_files_are_valid() -> None:
-    pages = "".join((ROOT / "docs" / page).read_text() for page in ("running-connectors.md", "connectors.md"))
+    pages = "".join((ROOT / "docs" / page).read_text() for page in ("running-connectors.md", "connectors.md", "read-through.md"))
     examples = re.findall(r"```toml\n(.*?)```", pages, re.DOTALL)
     assert {tomllib.loads(example)["connector"] for example in examples} == {"mirror", "sink"}
     with temporary_directory() as folder:
@@ -64,4 +90,5 @@ def mistakes_are_named() -> None:
 
 
 if __name__ == "__main__":
-    run_functions([*with_fixture(new_source, [a_file_runs_a_mirror]), the_documented_files_are_valid, mistakes_are_named])
+    on_postgres = with_fixture(new_source, [a_file_runs_a_mirror, the_heartbeat_outlasts_waits_and_outages])
+    run_functions([*on_postgres, the_documented_files_are_valid, mistakes_are_named])

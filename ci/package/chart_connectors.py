@@ -20,8 +20,8 @@ from package.chart_features import MIRROR, SINK, validated
 PASSWORD = "the release's password"
 
 
-def command(config: dict[str, Any], root: Path) -> list[str]:
-    """Writes the pod's files under `root`, and returns its command."""
+def commands(config: dict[str, Any], root: Path) -> tuple[list[str], list[str]]:
+    """Writes the pod's files under `root`, and returns its command and that of its liveness probe."""
     found = validated({"connectors": {"my-shop": {"config": config}}})
     pod = found["Deployment", "corewheel-connect-my-shop"]["spec"]["template"]["spec"]
     [container] = pod["containers"]
@@ -30,14 +30,16 @@ def command(config: dict[str, Any], root: Path) -> list[str]:
         folder.mkdir(parents=True, exist_ok=True)
     [(name, encoded)] = found["Secret", "corewheel-connect-my-shop"]["data"].items()
     text = base64.b64decode(encoded).decode().replace("corewheel.default.svc", LOOPBACK).replace('"/run/', f'"{root}/run/')
-    (mounts["config"] / name).write_text(text)
+    (mounts["config"] / name).write_text(text.replace('"/tmp/heartbeat', f'"{root}/tmp/heartbeat'))
     (mounts["password"] / "password").write_text(PASSWORD)
     program, subcommand, file = container["command"]
-    return [os.environ[program.upper().replace("-", "_")], subcommand, f"{root}{file}"]
+    *probe, heartbeat = container["livenessProbe"]["exec"]["command"]
+    return [os.environ[program.upper().replace("-", "_")], subcommand, f"{root}{file}"], [*probe, f"{root}{heartbeat}"]
 
 
 def check_mirror(root: Path) -> None:
-    subprocess.run([*command(MIRROR | {"database": "postgres://mirror@127.0.0.1/shop"}, root), "--check"], check=True)
+    command, _ = commands(MIRROR | {"database": "postgres://mirror@127.0.0.1/shop"}, root)
+    subprocess.run([*command, "--check"], check=True)
 
 
 def check_sink(root: Path) -> None:
@@ -45,7 +47,8 @@ def check_sink(root: Path) -> None:
     with Server([COREWHEEL, "server"], extra=["--dir", str(root / "data")]) as server, server.client() as client:
         client.call("CONFIG", "SET", "requirepass", PASSWORD)
         client.call("AUTH", PASSWORD)
-        with process(command(SINK | {"database": f"sqlite://{database}", "port": server.port}, root)):
+        command, probe = commands(SINK | {"database": f"sqlite://{database}", "port": server.port}, root)
+        with process(command):
 
             def is_stored() -> bool:
                 client.call("SET", "cart:1", "apples")
@@ -54,6 +57,9 @@ def check_sink(root: Path) -> None:
                 return False
 
             wait_for("the row", is_stored)
+            subprocess.run(probe, check=True)
+        os.utime(probe[-1], (0, 0))
+        assert subprocess.run(probe, check=False).returncode == 1
 
 
 if __name__ == "__main__":
@@ -61,4 +67,4 @@ if __name__ == "__main__":
     with tempfile.TemporaryDirectory() as scratch:
         check_mirror(Path(scratch))
         check_sink(Path(scratch))
-    print("chart: a mirror's file is valid, and a sink logs in and writes")
+    print("chart: a mirror's file is valid, and a sink logs in, writes and passes its probe")

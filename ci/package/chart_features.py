@@ -143,9 +143,10 @@ def check_connectors() -> None:
     def settings(name: str) -> dict[str, Any]:
         return tomllib.loads(base64.b64decode(found["Secret", f"corewheel-connect-{name}"]["data"]["connector.toml"]).decode())
 
-    defaults = {"name": "my_shop", "host": "corewheel.default.svc", "password-file": "/run/secrets/corewheel/password"}
+    heartbeat = {"heartbeat-file": "/tmp/heartbeat"}
+    defaults = heartbeat | {"name": "my_shop", "host": "corewheel.default.svc", "password-file": "/run/secrets/corewheel/password"}
     assert settings("my-shop") == MIRROR | defaults and isinstance(settings("my-shop")["checkpoint-ms"], int)
-    assert settings("carts") == elsewhere | {"name": "carts"}
+    assert settings("carts") == elsewhere | heartbeat | {"name": "carts"}
     mirror, sink = (found["Deployment", f"corewheel-connect-{name}"] for name in connectors)
     assert (mirror["spec"]["replicas"], sink["spec"]["replicas"], sink["spec"]["strategy"]) == (2, 1, {"type": "Recreate"})
     assert "/run/secrets/corewheel" in json.dumps(mirror) and "/run/secrets/corewheel" not in json.dumps(sink)

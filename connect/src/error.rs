@@ -82,6 +82,7 @@ impl Backoff {
             log!("retrying: {message}");
         }
         *LAST_RETRY.lock().expect("no holder panics") = Some((Instant::now(), message.clone()));
+        crate::heartbeat::beat();
         std::thread::sleep(Duration::from_millis(10 << self.failures.min(7)));
         *self = Backoff {
             failures: self.failures + 1,

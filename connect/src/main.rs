@@ -16,6 +16,7 @@ mod corewheel;
 mod error;
 #[cfg(test)]
 mod fuzz;
+mod heartbeat;
 mod mirror;
 mod postgres;
 mod sink;

@@ -2,6 +2,7 @@
 
 use super::resp::Reply;
 use crate::error::{Error, Result};
+use crate::heartbeat;
 use crate::stream::{Address, Keepalive, Stream};
 use crate::tls::{Tls, TlsFiles, Verify};
 use crate::url::{Password, Url};
@@ -203,6 +204,7 @@ impl Connection {
     }
 
     pub(crate) fn receive_unchecked(&mut self) -> Result<Reply> {
+        heartbeat::beat();
         Reply::read(&mut self.input).map_err(|error| Error::from(error).about(&self.label))
     }
 

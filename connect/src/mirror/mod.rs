@@ -55,6 +55,7 @@ const SLOT_RELEASE_ATTEMPTS: usize = 10;
 
 pub(crate) fn run(options: &Options) -> Result<Infallible> {
     let setup = options.resolve()?;
+    options.heartbeat.start()?;
     lock::release_on_signal(setup.cluster.clone())?;
     let status = Status::start(&setup);
     let mut backoff = Backoff::default();

@@ -5,6 +5,7 @@ use super::template::{Template, parse_identifier, split_unquoted};
 use crate::corewheel::cluster::Cluster;
 use crate::corewheel::connection::ServerOptions;
 use crate::error::{Error, Result};
+use crate::heartbeat::HeartbeatOptions;
 use crate::postgres::config::Config;
 use std::path::PathBuf;
 
@@ -84,6 +85,8 @@ pub(crate) struct Options {
         value_parser = clap::value_parser!(u64).range(50..=3_600_000)
     )]
     pub(super) checkpoint_ms: u64,
+    #[command(flatten)]
+    pub(super) heartbeat: HeartbeatOptions,
     #[command(flatten)]
     server: ServerOptions,
 }

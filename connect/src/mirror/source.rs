@@ -4,6 +4,7 @@ use super::catalog::{self, Table};
 use super::options::Setup;
 use super::watchdog;
 use crate::error::{Error, Result};
+use crate::heartbeat;
 use crate::postgres::config::Config;
 use crate::postgres::connection::Connection;
 use crate::postgres::pgoutput::{self, Lsn};
@@ -271,7 +272,7 @@ impl<'a> Source<'a> {
         log!("creating the slot {name}, which waits for open transactions");
         let create =
             format!("CREATE_REPLICATION_SLOT {name} LOGICAL pgoutput (SNAPSHOT 'nothing')");
-        let [_, start] = self.replication.query_one(&create, &[])?;
+        let [_, start] = heartbeat::during(|| self.replication.query_one(&create, &[]))?;
         Ok((digest, Lsn::parse(&start)?))
     }
 

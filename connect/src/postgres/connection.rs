@@ -3,6 +3,7 @@
 use super::config::Config;
 use super::login::{self, Settings};
 use crate::error::{Error, Result};
+use crate::heartbeat;
 use crate::stream::Stream;
 use bytes::{Buf, Bytes, BytesMut};
 use fallible_iterator::FallibleIterator;
@@ -282,6 +283,7 @@ impl Connection {
 
     /// Reads more input. Returns false on a timeout.
     fn fill(&mut self) -> Result<bool> {
+        heartbeat::beat();
         match self.stream.read(&mut self.chunk) {
             Ok(0) => return Err(io_error(ErrorKind::UnexpectedEof.into())),
             Ok(count) => self.input.extend_from_slice(&self.chunk[..count]),

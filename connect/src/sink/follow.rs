@@ -17,6 +17,7 @@ use crate::corewheel::cluster::Cluster;
 use crate::corewheel::resp::Reply;
 use crate::corewheel::{partition, scan};
 use crate::error::{Error, Result};
+use crate::heartbeat;
 use signal_hook::consts::{SIGINT, SIGTERM};
 use std::sync::Arc;
 use std::thread::sleep;
@@ -37,6 +38,7 @@ const LATE_COMMITS_MAX: usize = 1;
 
 pub(crate) fn run(options: &SinkOptions) -> Result<()> {
     let (location, mut cluster) = options.endpoints.resolve(&options.prefix)?;
+    options.heartbeat.start()?;
     let location = Arc::new(location);
     cluster.probes_without_loading = options.read_through;
     let is_continuous = !options.once && !options.drop;
@@ -339,6 +341,7 @@ impl Session<'_> {
             if self.options.once || previous == self.cursor || self.is_cursor_foreign(sink) {
                 return Ok(());
             }
+            heartbeat::beat();
             sleep(STANDBY_INTERVAL);
         }
     }

@@ -4,6 +4,7 @@ use super::database::Location;
 use crate::corewheel::cluster::Cluster;
 use crate::corewheel::connection::ServerOptions;
 use crate::error::Result;
+use crate::heartbeat::HeartbeatOptions;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -63,6 +64,8 @@ pub(crate) struct SinkOptions {
     /// Remove the sink and exit; its rows stay
     #[arg(long, conflicts_with = "once")]
     pub(super) drop: bool,
+    #[command(flatten)]
+    pub(super) heartbeat: HeartbeatOptions,
     #[command(flatten)]
     pub(super) endpoints: Endpoints,
 }

@@ -4,6 +4,7 @@ use super::database::{Database, Visitor};
 use super::page::Page;
 use crate::corewheel::partition;
 use crate::error::Result;
+use crate::heartbeat;
 use std::collections::BTreeSet;
 
 const COLUMNS: &str = "key, type, value, CAST(expires_at AS text)";
@@ -73,7 +74,7 @@ impl Table<'_> {
             0 => Ok(()),
             partition::COUNT => {
                 let sql = format!("DELETE {}", self.selection());
-                self.database.query(&sql, &[prefix]).map(drop)
+                heartbeat::during(|| self.database.query(&sql, &[prefix]).map(drop))
             }
             _ => self.database.delete_selected(
                 &format!("SELECT key {}", self.selection()),

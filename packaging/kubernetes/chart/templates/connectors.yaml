@@ -2,7 +2,7 @@
 {{- with $ }}
 {{- $name := printf "%s-connect-%s" (include "corewheel.name" .) $connectorName }}
 {{- $selector := printf "%s\napp.kubernetes.io/component: %q" (include "corewheel.connectorSelector" .) $connectorName }}
-{{- $defaults := dict "name" ($connectorName | replace "-" "_") }}
+{{- $defaults := dict "name" ($connectorName | replace "-" "_") "heartbeat-file" "/tmp/heartbeat" }}
 {{- /* The release's password goes neither to another server nor to another user. */}}
 {{- $namesServer := pick $connector.config "url" "to" "from" "host" }}
 {{- $usesPassword := not (or $namesServer (pick $connector.config "user" "password" "password-file")) }}
@@ -12,7 +12,8 @@
 {{- if $usesPassword }}
 {{- $_ := set $defaults "password-file" "/run/secrets/corewheel/password" }}
 {{- end }}
-{{- $file := include "corewheel.connectorFile" (merge (deepCopy $connector.config) $defaults) | trim }}
+{{- $settings := merge (deepCopy $connector.config) $defaults }}
+{{- $file := include "corewheel.connectorFile" $settings | trim }}
 {{- range $connector.volumes }}
 {{- if has .name (list "config" "password" "temporary") }}
 {{- fail (printf "connectors.%s.volumes: the name %s is already used" $connectorName .name) }}
@@ -73,6 +74,12 @@ spec:
           {{- with pick $connector "env" "envFrom" }}
           {{- toYaml . | nindent 10 }}
           {{- end }}
+          # Fails once the connector has been stuck for five minutes. An outage that it retries does not count.
+          livenessProbe:
+            exec:
+              command: [sh, -c, 'test -n "$(find "$0" -mmin -5)"', {{ get $settings "heartbeat-file" | quote }}]
+            periodSeconds: 30
+            timeoutSeconds: 10
           resources: {{- $connector.resources | default (dict "requests" (dict "cpu" "100m" "memory" "128Mi")) | toYaml | nindent 12 }}
           terminationMessagePolicy: FallbackToLogsOnError
           securityContext:
