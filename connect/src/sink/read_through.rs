@@ -92,7 +92,7 @@ impl Loader {
         }
     }
 
-    /// The database comes first: the server fails loads at once while nobody asks for them.
+    /// The database comes first, because the server fails loads at once while none are asked for.
     fn serve(&self, backoff: &mut Backoff) -> Result<()> {
         let mut table = Table {
             database: self.source.location.open(false)?,

@@ -1,4 +1,4 @@
-//! Finds the keys that a command needs from the table of a [read-through sink](crate::read_through).
+//! Finds the keys that a command needs from a [read-through sink](crate::read_through).
 
 use super::changes::{other_db, written_keys};
 use super::{Command, Flags, keys_of, sort};

@@ -1,7 +1,7 @@
 //! Keeps requests from using keys that a [read-through sink](shards::read_through) has yet to load,
 //! and stores the rows that arrive.
 //!
-//! The scheduler makes a request wait for its loads. The checks here are the last line: they
+//! The scheduler makes a request wait for its loads. The checks here are a safeguard: they
 //! reject a request whose load has failed, or that could not wait.
 
 use super::Executor;

@@ -66,7 +66,7 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// Does not wait for a transferred shard, whose transaction may be waiting for a load elsewhere.
+    /// Does not wait for a transferred shard, whose transaction may await a load elsewhere.
     pub(crate) fn on_load_query(&mut self, from: CoreId, handle: ReplyHandle, query: &LoadQuery) {
         match query {
             LoadQuery::Fill(fills) => {

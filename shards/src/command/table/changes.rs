@@ -103,7 +103,7 @@ const SINK: &[Row] = &[
         .about("7.4.0", "O(n) in the size of the rows")
         .attributes(&[Attribute::NeedsLeader])
         .docs(
-            "name (id:integer key state unix-time-milliseconds payload item-prefix)...",
+            "name (id:integer key:string state unix-time-milliseconds payload item-prefix)...",
             "Answers the misses of a read-through sink. A state is FOUND, ABSENT or INVALID.",
         ),
     Row::help("sink|help", "7.4.0"),
