@@ -160,7 +160,8 @@ def errors_are_never_absence() -> None:
         sink.stop(signal.SIGKILL)
         assert "pass --read-through" in connect("sink", database, server, "--prefix=k:", "--once", status=1)
         connect("sink", database, server, "--prefix=k:", "--read-through", "--load-timeout-ms=100", "--once")
-        for command in ["GET k:{a}", "INCR k:{b}", "DEL k:{a} k:{b}", "MGET k:{a} k:{b}", "EVAL return(1) 2 k:{a} k:{b}", "BLPOP k:{a} k:{b} 0"]:
+        both = "k:{a} k:{b}"
+        for command in ["GET k:{a}", "INCR k:{b}", f"DEL {both}", f"MGET {both}", f"EVAL return(1) 2 {both}", f"BLPOP {both} 0"]:
             assert error_of(server, *command.split()).startswith("TRYAGAIN the key is not in memory"), command
         assert "TRYAGAIN" in exchange(client, "MULTI; SET {a} 1; INCR k:{a}; EXEC")[-1]
         wait_for("a connector that counts as down", lambda: "is not running" in error_of(server, "GET", "k:{a}"))

@@ -26,8 +26,9 @@ EVICTING = ("--maxmemory", str(MEMORY_BYTES), "--maxmemory-policy", "allkeys-lru
 WORKERS = 4
 
 
-def run_model(database: Database, sink: ReadThrough, servers: Sequence[Server | Node], *more: Callable[[], object], groups: int = 1) -> None:
+def run_model(sink: ReadThrough, servers: Sequence[Server | Node], *more: Callable[[], object], groups: int = 1) -> None:
     """Kills the connector and PostgreSQL, and runs each of `more`, three times."""
+    database = sink.database
 
     def crash_connector() -> None:
         assert sink.stop(signal.SIGKILL) == -signal.SIGKILL
@@ -46,7 +47,7 @@ def run_model(database: Database, sink: ReadThrough, servers: Sequence[Server | 
 
 def standalone(database: Database, *flags: str) -> None:
     with corewheel(*EVICTING, *flags) as server, ReadThrough(database, server) as sink:
-        run_model(database, sink, [server], lambda: crash(server), lambda: wait_for("a flush", lambda: call(server, "FLUSHDB")))
+        run_model(sink, [server], lambda: crash(server), lambda: wait_for("a flush", lambda: call(server, "FLUSHDB")))
         assert loads(server)["found"] > 0
 
 
@@ -61,7 +62,7 @@ def random_eviction() -> None:
 
 def replica_set(source: Source) -> None:
     with ReplicaSet(COREWHEEL, flags=EVICTING) as nodes, ReadThrough(source, nodes.leader()) as sink:
-        run_model(source, sink, nodes.nodes, lambda: crash(nodes.leader()))
+        run_model(sink, nodes.nodes, lambda: crash(nodes.leader()))
         nodes.wait_healthy()
         nodes.verify()
         source.sql("INSERT INTO corewheel_keys VALUES ('k:row', 'string', 'v', NULL)")
@@ -80,7 +81,7 @@ def moving_partitions(source: Source) -> None:
     with ShardedCluster(COREWHEEL, nodes=1, flags=EVICTING) as cluster, ReadThrough(source, leaders()[0]) as sink:
         cluster.add_group("g1")
         moves = iter([cluster.rebalance])
-        run_model(source, sink, cluster.live(), lambda: crash(RNG.choice(leaders())), lambda: next(moves, lambda: None)(), groups=2)
+        run_model(sink, cluster.live(), lambda: crash(RNG.choice(leaders())), lambda: next(moves, lambda: None)(), groups=2)
         assert all(cluster.partitions_of(name) for name in cluster.groups)
         for leader in leaders():
             assert rows(source)
