@@ -65,9 +65,10 @@ class Bystanders(unittest.TestCase):
             insert_values(900_000),
             "SELECT 1 IN (" + "1," * 1_000_000 + "1)",
             "SELECT '" + "x" * 100_000_000 + "'",
-            "INSERT INTO other SELECT generate_series(1, 100000000) RETURNING repeat('x', 1000)",
         ):
             self.assertEqual(outcome(connection, sql), "53200", sql[:40])
+        connection.execute("SET temp_file_limit = '80MB'")
+        self.assertEqual(outcome(connection, "INSERT INTO other SELECT generate_series(1, 100000000) RETURNING repeat('x', 1000)"), "53400")
         self.assertEqual(outcome(connection, "SELECT length(%s)", ["x" * 100_000_000]), "53200")
         self.assertEqual(outcome(connection, insert_values(20_000)), "INSERT 0 20000")
         self.assertLess(peak_mib(self.server) - before, 3 * 64)

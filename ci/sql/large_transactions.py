@@ -1,6 +1,7 @@
 """Transactions and groupings that are many times the memory of a statement: their results, their memory, and kills."""
 
 import contextlib
+import io
 import os
 import signal
 import unittest
@@ -9,6 +10,8 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import psycopg
+import pyarrow as pa
+import pyarrow.parquet as pq
 from judge import resp
 from judge.polling import wait_for
 from judge.program import COREWHEEL
@@ -137,6 +140,146 @@ class Statements(Compared):
             "CREATE TRIGGER once AFTER UPDATE ON t EXECUTE FUNCTION note()",
         )
         self.change(["t", "log"], "UPDATE t SET mood = 'high'")
+
+
+class Results(Compared):
+    def setUp(self) -> None:
+        super().setUp()
+        self.succeed("CREATE TABLE t (id int PRIMARY KEY, n int, body text)", f"INSERT INTO t {SOURCE}", "CREATE TABLE archive (LIKE t)")
+
+    def same_rows(self, sql: str) -> None:
+        ours, theirs = (sorted(connection.execute(sql).fetchall()) for connection in (self.ours, self.theirs))
+        self.assertEqual(len(ours), ROWS, sql)
+        self.assertTrue(ours == theirs, sql)
+
+    def test_returning(self) -> None:
+        self.succeed("CREATE TYPE mood AS ENUM ('low'); CREATE TABLE heir () INHERITS (archive)")
+        self.same_rows("UPDATE t SET n = n + 1 RETURNING *, t, ROW('low'::mood, n)::text, ARRAY[n * 0.50]")
+        self.same_rows("INSERT INTO heir TABLE t RETURNING *")
+        self.same_rows("WITH changed AS (UPDATE t SET n = n + 1 RETURNING *) TABLE changed")
+        self.same_rows("SELECT *, random() < 2 FROM t")
+        self.same_rows("DELETE FROM archive RETURNING *")
+        copied = []
+        for connection in (self.ours, self.theirs):
+            with connection.cursor().copy("COPY (UPDATE t SET n = 0 RETURNING *) TO STDOUT") as copy:
+                copied.append(sorted(map(bytes, copy)))
+        self.assertTrue(copied[0] == copied[1])
+        self.assertEqual(self.both(f"DELETE FROM t RETURNING body, 1 / (id - {ROWS})"), "22012")
+        self.succeed("SET temp_file_limit = '100kB'")
+        self.assertEqual(self.both("DELETE FROM t RETURNING *"), "53400")
+        self.change(["t", "archive"], "SET temp_file_limit = -1")
+        pid = sql_process(self.server.engine.pid)
+        wait_for("the files to be closed", lambda: temporary_bytes(pid) == 0)
+
+    def test_with_queries(self) -> None:
+        self.change(
+            ["t", "archive"],
+            "WITH moved AS (DELETE FROM t RETURNING *) INSERT INTO archive SELECT * FROM moved",
+            "WITH moved AS (DELETE FROM archive RETURNING *) INSERT INTO t SELECT a.id, b.n, b.body FROM moved a JOIN moved b USING (body)",
+            "WITH s AS MATERIALIZED (TABLE t) UPDATE t SET n = s.n + 1, body = s.body FROM s WHERE s.id = t.id",
+            # These change one table, so the first hands over each row. The last is read once it has ended.
+            "WITH a AS (DELETE FROM t RETURNING *), b AS (INSERT INTO t SELECT -id, n, body FROM a RETURNING *) "
+            "INSERT INTO archive SELECT * FROM b UNION ALL SELECT * FROM a",
+        )
+
+    def test_loops_and_cursors(self) -> None:
+        loop = """DO $$ DECLARE r record; BEGIN FOR r IN {} LOOP
+            IF r.id % 500 = 0 THEN UPDATE t SET n = n + r.n, body = r.body || 'x' WHERE id IN (r.id, r.id + 500); {} END IF; END LOOP; END $$"""
+        self.change(
+            ["t"],
+            loop.format("SELECT * FROM t ORDER BY id", ""),
+            loop.format("SELECT * FROM t ORDER BY id", "COMMIT;"),
+            loop.format("WITH u AS (UPDATE t SET n = 1 RETURNING *) SELECT * FROM u ORDER BY id", ""),
+            loop.format("SELECT * FROM t ORDER BY id FOR UPDATE", "COMMIT;"),
+            f"DO $$ DECLARE n int; BEGIN PERFORM * FROM t; GET DIAGNOSTICS n = ROW_COUNT; ASSERT n = {ROWS}; END $$",
+        )
+        self.succeed("BEGIN", "UPDATE t SET n = 2", "DECLARE c CURSOR FOR TABLE t ORDER BY id")
+        self.succeed("DECLARE held CURSOR WITH HOLD FOR TABLE t ORDER BY id", "FETCH 3 held", "DELETE FROM t")
+        self.succeed(f"MOVE {ROWS - 5} c", "FETCH ALL c", "COMMIT", f"MOVE {ROWS - 9} held", "FETCH ALL held", "CLOSE held")
+
+    def test_a_dump_is_restored_in_one_transaction(self) -> None:
+        self.theirs.execute("INSERT INTO archive TABLE t; ALTER TABLE archive ADD FOREIGN KEY (id) REFERENCES t; CREATE INDEX ON t (body)")
+        self.ours.execute("DROP SCHEMA s CASCADE")
+        dump = self.postgres.tool("pg_dump", "--no-owner", "--schema=s")
+        self.server.tool("psql", "--single-transaction", "-v", "ON_ERROR_STOP=1", "-f", "-", stdin=dump)
+        self.change(["t", "archive"], "SELECT 1")
+
+    def test_a_parquet_file(self) -> None:
+        self.theirs.execute("INSERT INTO archive TABLE t")
+        columns = zip(*self.theirs.execute("TABLE t").fetchall(), strict=True)
+        file = io.BytesIO()
+        table = pa.table(dict(zip(["id", "n", "body"], map(list, columns), strict=True)))
+        pq.write_table(table, file, compression="none", use_dictionary=False, data_page_size=50_000, write_batch_size=100)
+        with self.ours.cursor().copy("COPY archive FROM STDIN (FORMAT parquet)") as copy:
+            copy.write(file.getvalue())
+        self.change(["archive"], "SELECT 1")
+
+
+class Triggers(Compared):
+    def setUp(self) -> None:
+        super().setUp()
+        self.succeed("CREATE TABLE t (id int PRIMARY KEY, n int, body text)", "CREATE TABLE log (position serial, entry text)")
+
+    def test_transition_tables(self) -> None:
+        self.succeed(
+            """CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+                INSERT INTO log (entry) SELECT concat(tg_op, count(*), ' ', sum(n), max(c::text), min(pg_typeof(c)::text)) FROM changed c;
+                IF tg_op = 'UPDATE' THEN
+                    INSERT INTO log (entry) SELECT concat(count(*), ' ', sum(c.n - e.n)) FROM changed c JOIN earlier e USING (body);
+                END IF;
+                RETURN NULL; END $$""",
+            "CREATE TRIGGER i AFTER INSERT ON t REFERENCING NEW TABLE AS changed EXECUTE FUNCTION note()",
+            "CREATE TRIGGER u AFTER UPDATE ON t REFERENCING OLD TABLE AS earlier NEW TABLE AS changed EXECUTE FUNCTION note()",
+            "CREATE TRIGGER d AFTER DELETE ON t REFERENCING OLD TABLE AS changed EXECUTE FUNCTION note()",
+        )
+        # One session alternates between small and large tables, whose plans differ.
+        self.change(
+            ["t", "log"],
+            "INSERT INTO t VALUES (0, 0, '')",
+            f"INSERT INTO t {SOURCE}",
+            "UPDATE t SET n = n + id",
+            "UPDATE t SET n = 0 WHERE id < 3",
+            "WITH odd AS (DELETE FROM t WHERE id % 2 = 1) DELETE FROM t WHERE id % 2 = 0 AND id > 0",
+            "DELETE FROM t",
+        )
+
+    def test_deferred_triggers(self) -> None:
+        self.succeed(
+            """CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+                IF new.id % 100 = 0 THEN INSERT INTO log (entry) VALUES (concat(tg_name, old, new)); END IF; RETURN NULL; END $$""",
+            "CREATE CONSTRAINT TRIGGER a AFTER INSERT OR UPDATE ON t INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION note()",
+            "CREATE CONSTRAINT TRIGGER b AFTER INSERT ON t INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION note()",
+            "BEGIN",
+            "INSERT INTO t VALUES (0, 0, '')",
+            "SAVEPOINT first",
+            f"INSERT INTO t {SOURCE}",
+        )
+        self.assertEqual(self.both("ALTER TABLE t ADD extra int"), "55006")
+        self.change(
+            ["log"],
+            "ROLLBACK TO first",
+            f"INSERT INTO t {SOURCE}",
+            "SAVEPOINT second",
+            "UPDATE t SET n = -1",
+            "SET CONSTRAINTS b IMMEDIATE",
+            "ROLLBACK TO second",
+            "UPDATE t SET n = -2 WHERE id < 500",
+            "SET CONSTRAINTS a IMMEDIATE",
+            "COMMIT",
+        )
+
+    def test_deferred_checks_of_many_statements(self) -> None:
+        self.succeed(
+            "CREATE TABLE child (id int REFERENCES t INITIALLY DEFERRED, n int UNIQUE INITIALLY DEFERRED)",
+            "BEGIN",
+            f"DO $$ BEGIN FOR i IN 1..{ROWS // 5} LOOP INSERT INTO child VALUES (i, i); END LOOP; END $$",
+        )
+        self.assertGreater(temporary_bytes(sql_process(self.server.engine.pid)), 0)
+        self.succeed(f"INSERT INTO t {SOURCE} WHERE g <> 9", "SAVEPOINT a")
+        self.assertEqual(self.both("SET CONSTRAINTS ALL IMMEDIATE"), "23503")
+        self.succeed("ROLLBACK TO a", "INSERT INTO t VALUES (9)", "SAVEPOINT b", "INSERT INTO child VALUES (1, 1)")
+        self.assertEqual(self.both("SET CONSTRAINTS ALL IMMEDIATE"), "23505")
+        self.change(["child"], "ROLLBACK TO b", "SET CONSTRAINTS ALL IMMEDIATE", "ALTER TABLE child ADD extra int", "COMMIT")
 
 
 class Groups(Compared):

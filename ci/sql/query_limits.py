@@ -16,10 +16,8 @@ TOO_LARGE = [
     f"select count(*) from {WIDE} x join {WIDE} y on x.t < y.t",
     f"select t, count(*) over () from {WIDE} s",
     f"select 'a' not in (select t from {WIDE} s)",
-    f"with s as materialized {WIDE} select count(*) from s",
     "with recursive r (t) as (select repeat('x', 100000) union select t || 'x' from r) select count(*) from r",
     "select string_agg(repeat('x', 5000), '') over () from generate_series(1, 100000) g",
-    f"do $$ declare r record; begin for r in select * from {WIDE} s loop end loop; end $$",
 ]
 SPILLING = [
     f"select * from {WIDE} s order by t",
@@ -27,6 +25,8 @@ SPILLING = [
     f"select t, count(*) from {WIDE} s group by t",
     f"select g, max(t) from {WIDE} s group by g",
     f"select count(*) from (select distinct t from {WIDE} s) d",
+    f"with s as materialized {WIDE} select count(*) from s",
+    f"do $$ declare r record; begin for r in select * from {WIDE} s loop end loop; end $$",
 ]
 ENDLESS = [
     "select count(*) from generate_series(1, 1000000000000)",

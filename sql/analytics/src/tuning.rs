@@ -34,8 +34,6 @@ pub(crate) struct Tuning {
     pub(crate) workers: usize,
     /// The size from which a sort or hash join spills.
     pub(crate) work_bytes: usize,
-    /// `temp_file_limit`, if it is set.
-    pub(crate) spill_bytes: Option<usize>,
 }
 
 impl Tuning {
@@ -46,7 +44,7 @@ impl Tuning {
                 .iter()
                 .any(|word| value.eq_ignore_ascii_case(word))
         };
-        let work_bytes = parse_size(context.hint("work_mem")).unwrap_or(usize::MAX);
+        let work_bytes = context.size_hint("work_mem").unwrap_or(usize::MAX);
         let workers = context
             .hint("max_parallel_workers_per_gather")
             .parse()
@@ -88,46 +86,6 @@ impl Tuning {
             work_bytes: work_bytes
                 .min(context.memory().limit() / WORK_SHARE)
                 .max(WORK_BYTES_MIN),
-            spill_bytes: parse_size(context.hint("temp_file_limit")),
         }
-    }
-}
-
-/// Reads a size in PostgreSQL's units. A bare number counts kilobytes.
-fn parse_size(text: &str) -> Option<usize> {
-    let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
-    let shift = [
-        ("B", 0),
-        ("", 10),
-        ("kB", 10),
-        ("MB", 20),
-        ("GB", 30),
-        ("TB", 40),
-    ]
-    .iter()
-    .find(|(name, _)| *name == unit.trim())?
-    .1;
-    let number: f64 = number.trim().parse().ok()?;
-    (number >= 0.0).then_some((number * (1_u64 << shift) as f64) as usize)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn sizes_have_postgresql_units() {
-        let sizes = ["64", "1.5 MB", "2GB", "-1", "4mb", ""].map(parse_size);
-        assert_eq!(
-            sizes,
-            [
-                Some(64 << 10),
-                Some(3 << 19),
-                Some(2 << 30),
-                None,
-                None,
-                None
-            ]
-        );
     }
 }

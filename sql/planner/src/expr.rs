@@ -88,6 +88,7 @@ pub struct Subquery {
     pub outer: Vec<ColumnId>,
     volatile: bool,
     side_effects: SideEffects,
+    transition_table: Option<String>,
 }
 
 /// How the rows of a subquery become a value.
@@ -135,9 +136,28 @@ impl Subquery {
                 outer,
                 volatile,
                 side_effects,
+                transition_table: None,
             }),
             references,
         )
+    }
+
+    /// Stands for a transition table of the running trigger. `placeholder` never runs.
+    pub(crate) fn of_transition_table(name: &str, placeholder: Query) -> Arc<Self> {
+        Arc::new(Self {
+            kind: SubqueryKind::Rows,
+            query: placeholder,
+            outer: Vec::new(),
+            volatile: false,
+            side_effects: SideEffects::default(),
+            transition_table: Some(name.to_owned()),
+        })
+    }
+
+    /// The name of the transition table that it stands for. Its only column has the table's rows.
+    #[doc(hidden)]
+    pub fn transition_table(&self) -> Option<&str> {
+        self.transition_table.as_deref()
     }
 
     #[doc(hidden)]

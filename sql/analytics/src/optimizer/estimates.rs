@@ -173,6 +173,10 @@ impl<'a> Estimates<'a> {
             && let Some(rows) = self.shared_rows.get(&Arc::as_ptr(subquery).addr())
         {
             *rows
+        } else if let ExprKind::Subquery(subquery) = &result.kind
+            && let Some(count) = self.execution.context.shared_row_count(subquery)
+        {
+            UNKNOWN_ROWS.max(count as f64)
         } else {
             UNKNOWN_ROWS
         }

@@ -40,9 +40,6 @@ use crate::{Resources, lock};
 
 /// How many batches are computed between chances for the runtime to drop the task.
 const YIELD_INTERVAL: usize = 256;
-/// A query's temporary file may be this many times its memory limit, and those of the process four
-/// times that.
-const SPILL_FACTOR: usize = 16;
 
 /// What the operators of one query share.
 pub(crate) struct Execution {
@@ -201,9 +198,7 @@ impl Execution {
         if let Some(file) = &*file {
             return Ok(file.clone());
         }
-        let memory = self.context.memory();
-        let limit = memory.limit().saturating_mul(SPILL_FACTOR);
-        let space = memory.disk(self.tuning.spill_bytes.map_or(limit, |own| own.min(limit)));
+        let space = self.context.memory().disk(self.context.temp_file_limit());
         Ok(file.insert(Arc::new(SpillFile::new(&space)?)).clone())
     }
 

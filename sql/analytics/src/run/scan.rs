@@ -237,7 +237,7 @@ impl Frame {
             // The condition that an `IN` list comes from may be checked again, and must then find
             // the same rows in the cache.
             if subquery.kind == SubqueryKind::Rows
-                && let Some(mut batches) = execution.context.rows_on_demand(&subquery, &outer)
+                && let Some(mut batches) = execution.context.shared_rows(&subquery, &outer).await?
             {
                 while let Some(rows) = batches.try_next().await? {
                     send_rows(&sink, &rows, &columns).await;

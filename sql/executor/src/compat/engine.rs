@@ -53,6 +53,13 @@ impl internal::QueryEngine for EngineAdapter {
         query: &InternalQuery,
         context: &Arc<internal::Context>,
     ) -> Result<internal::RowStream> {
+        // A program's engine finds the results of `WITH` queries in the cache of subqueries.
+        for (subquery, store) in context.shared_results.take_all() {
+            let rows = internal::Rows::Stream(store.read())
+                .collect(context)
+                .await?;
+            context.subqueries.set_result(&subquery, rows)?;
+        }
         let query = Query::from_internal(query);
         let batches = self.0.query(&query, &Context::new(context.clone())).await?;
         Ok(batches.map_ok(|rows| rows.to_internal()).boxed())

@@ -17,6 +17,7 @@ use super::continuous::is_continuous;
 use super::explain::Meter;
 use super::large_values::OldValues;
 use super::query::on_demand::OnDemand;
+use super::query::shared::SharedResults;
 use super::session_state::SessionState;
 use super::statement_state::{AfterEvents, Compound};
 use crate::catalog::{Catalog, Property};
@@ -24,7 +25,6 @@ use crate::catalog::{Catalog, Property};
 use crate::catalog::stored::Relations;
 use crate::foundation::names::{TEMPORARY_SCHEMA, is_system_schema, is_temporary_schema};
 use crate::foundation::settings::Values;
-use crate::foundation::spillable::BatchFile;
 use crate::foundation::{Row, lock};
 use crate::syntax::Name;
 
@@ -33,12 +33,11 @@ pub struct Context {
     pub(crate) scope: Scope,
     pub(crate) settings: Arc<Values>,
     pub(crate) subqueries: SubqueryCache,
+    pub(crate) shared_results: SharedResults,
     /// Set if the statement has data-modifying `WITH` queries.
     pub(crate) compound: OnceLock<Compound>,
     /// The `AFTER` triggers that fire when the statement ends.
     pub(crate) after: Mutex<AfterEvents>,
-    /// For those triggers and for changed keys, if there are many.
-    pub(crate) batch_file: BatchFile,
     /// Whether a routine or trigger that can write has run.
     pub(crate) has_nested: AtomicBool,
     /// Whether a foreign key's action is changing rows.
@@ -75,9 +74,9 @@ impl Context {
             scope,
             settings,
             subqueries,
+            shared_results: SharedResults::default(),
             compound: OnceLock::new(),
             after: Mutex::default(),
-            batch_file: BatchFile::default(),
             has_nested: AtomicBool::new(false),
             is_cascading: AtomicBool::new(false),
             meter: OnceLock::new(),

@@ -10,6 +10,7 @@ use super::continuous::Maintainers;
 use super::instance::OpenDatabase;
 use super::session_state::activity::Activity;
 use super::session_state::{SessionState, Status, Variables};
+use super::statement_state::TriggerCall;
 use super::{Context, Instance};
 use crate::catalog::Catalog;
 use crate::foundation::interrupt::{Canceller, Interrupt};
@@ -33,6 +34,8 @@ pub(crate) struct Scope {
     pub(crate) depth: (u16, u16),
     /// Set while a routine's statement is bound.
     pub(crate) bindings: Option<Arc<dyn binder::Variables + Send + Sync>>,
+    /// Set while a trigger runs whose transition tables have spilled.
+    pub(crate) trigger_call: Option<Arc<TriggerCall>>,
 }
 
 impl Scope {
@@ -74,6 +77,7 @@ impl Scope {
             wasm_instances: Default::default(),
             temporary_schema: Default::default(),
             fetcher: Mutex::default(),
+            batch_file: Default::default(),
         });
         Self {
             session,
@@ -86,6 +90,7 @@ impl Scope {
             statement_time: now,
             depth: (0, 0),
             bindings: None,
+            trigger_call: None,
         }
     }
 

@@ -12,15 +12,48 @@ use sql_planner::Budget;
 use sql_planner::metadata::{Oid, Table};
 use sql_planner::objects::{Event, Object};
 use sql_storage::KeySet;
-use sql_types::internal::{Datum, Result};
+use sql_types::internal::{Datum, Result, Type};
 
 use super::Context;
+use super::row_store::RowStore;
 use crate::catalog::rules::Rules;
 use crate::foundation::spillable::{Encode, Spillable};
 use crate::foundation::{Row, lock};
 
 /// The old and the new rows of all changes of one kind.
-pub(crate) type Transitions = Arc<Mutex<[Vec<Datum>; 2]>>;
+pub(crate) type Transitions = Arc<Mutex<[TransitionTable; 2]>>;
+
+pub(crate) struct TransitionTable {
+    /// Each has the visible columns of the changed table.
+    pub(crate) rows: RowStore,
+    /// The result of [`Self::as_array`], which a row trigger needs for each call.
+    array: Option<Datum>,
+}
+
+impl TransitionTable {
+    pub(crate) fn new_pair(context: &Context) -> Transitions {
+        let new = |_| Self {
+            rows: RowStore::new(context),
+            array: None,
+        };
+        Arc::new(Mutex::new(std::array::from_fn(new)))
+    }
+
+    pub(crate) fn push(&mut self, row: Row, context: &Context) -> Result<()> {
+        self.array = None;
+        self.rows.push(row, context)
+    }
+
+    /// The rows as values of the table's row type, unless they have spilled.
+    pub(crate) fn as_array(&mut self, row_type: Type) -> Option<Datum> {
+        let rows = self.rows.resident()?;
+        let values = rows.map(|row| row_type.compose(row.iter().cloned()));
+        let array = self
+            .array
+            .get_or_insert_with(|| Datum::Array(values.collect()));
+        Some(array.clone())
+    }
+}
 
 /// One firing of a trigger.
 #[derive(Clone)]
@@ -124,9 +157,9 @@ pub(crate) struct Compound {
 }
 
 impl Context {
-    /// Moves a batch to the statement's temporary file.
+    /// Moves a batch to the session's temporary file.
     pub(crate) fn spill<T: Encode>(&self, batch: &T) -> Result<Spillable<T>> {
-        self.batch_file.spill(batch, self.memory())
+        self.session().batch_file.spill(batch, self.memory())
     }
 
     /// The compound statement, unless it is a foreign key's action that is changing rows.

@@ -1,8 +1,8 @@
-//! Batches of rows that a statement keeps for its end, and that may wait in a temporary file.
+//! Batches of rows that are kept for later, and that may wait in a temporary file.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 
 use bytes::Bytes;
 use sql_types::codec::{decode_value, encode_value};
@@ -19,46 +19,95 @@ const BATCH_SHARE: usize = 64;
 /// of its limit, they spill at [`BATCH_BYTES_MIN`].
 const PRESSURE_SHARE: usize = 4;
 const BATCH_BYTES_MIN: usize = 16 << 10;
+/// A result keeps its first rows in memory, up to this fraction of the statement's limit.
+const RESULT_SHARE: usize = 16;
 
 /// Whether a batch that takes this much of a statement's memory should spill before it grows.
 pub(crate) fn is_batch_full(bytes: usize, memory: &Memory) -> bool {
-    bytes >= BATCH_BYTES_MIN
-        && (bytes >= BATCH_BYTES_MAX.min(memory.limit() / BATCH_SHARE)
-            || memory.used() >= memory.limit() / PRESSURE_SHARE)
+    is_full(
+        bytes,
+        BATCH_BYTES_MAX.min(memory.limit() / BATCH_SHARE),
+        memory,
+    )
 }
 
-/// The file for all batches of a statement, which the first creates.
+/// Whether a result that takes this much of a statement's memory should continue in batches.
+pub(crate) fn is_result_full(bytes: usize, memory: &Memory) -> bool {
+    is_full(bytes, memory.limit() / RESULT_SHARE, memory)
+}
+
+fn is_full(bytes: usize, bytes_max: usize, memory: &Memory) -> bool {
+    bytes >= BATCH_BYTES_MIN
+        && (bytes >= bytes_max || memory.used() >= memory.limit() / PRESSURE_SHARE)
+}
+
+/// The file for all batches of a session. It is open for as long as it has any.
 #[derive(Default)]
-pub(crate) struct BatchFile(Mutex<Option<Arc<SpillFile>>>);
+pub(crate) struct BatchFile(Mutex<Weak<SpillFile>>);
 
 impl BatchFile {
     /// The types of the values must outlive the result.
     pub(crate) fn spill<T: Encode>(&self, batch: &T, memory: &Memory) -> Result<Spillable<T>> {
-        let file = match &mut *lock(&self.0) {
-            Some(file) => file.clone(),
-            none => {
-                let file = SpillFile::new(&memory.disk(usize::MAX))?;
-                none.insert(Arc::new(file)).clone()
-            }
-        };
+        let file = self.open(memory)?;
         let mut block = Vec::new();
         batch.encode(&mut block);
+        let bytes = block.len();
         let extent = file.append(block)?;
-        Ok(Spillable::Spilled(file, extent))
+        Ok(Spillable::Spilled(Arc::new(Block {
+            file,
+            extent,
+            bytes,
+        })))
+    }
+
+    fn open(&self, memory: &Memory) -> Result<Arc<SpillFile>> {
+        let mut current = lock(&self.0);
+        if let Some(file) = current.upgrade() {
+            return Ok(file);
+        }
+        let file = Arc::new(SpillFile::new(&memory.disk(usize::MAX))?);
+        *current = Arc::downgrade(&file);
+        Ok(file)
+    }
+}
+
+/// A batch in a file. Dropping it frees its space.
+pub(crate) struct Block {
+    file: Arc<SpillFile>,
+    extent: Extent,
+    bytes: usize,
+}
+
+impl Block {
+    fn read<T: Encode>(&self) -> Result<T> {
+        T::decode(&mut &self.file.read(self.extent)?[..])
+    }
+}
+
+impl Drop for Block {
+    fn drop(&mut self) {
+        self.file.free(&[self.extent]);
     }
 }
 
 #[derive(Clone)]
 pub(crate) enum Spillable<T> {
     Resident(T),
-    Spilled(Arc<SpillFile>, Extent),
+    Spilled(Arc<Block>),
 }
 
 impl<T: Encode> Spillable<T> {
+    pub(crate) fn file_bytes(&self) -> usize {
+        match self {
+            Spillable::Resident(_) => 0,
+            Spillable::Spilled(block) => block.bytes,
+        }
+    }
+
     pub(crate) fn into_loaded(self) -> Result<T> {
         match self {
             Spillable::Resident(batch) => Ok(batch),
-            Spillable::Spilled(file, extent) => T::decode(&mut &file.read(extent)?[..]),
+            Spillable::Spilled(block) => block.read(),
         }
     }
 
@@ -68,9 +117,7 @@ impl<T: Encode> Spillable<T> {
     {
         match self {
             Spillable::Resident(batch) => Ok(Cow::Borrowed(batch)),
-            Spillable::Spilled(file, extent) => {
-                T::decode(&mut &file.read(*extent)?[..]).map(Cow::Owned)
-            }
+            Spillable::Spilled(block) => block.read().map(Cow::Owned),
         }
     }
 }

@@ -5,8 +5,8 @@ use sql_types::Result;
 
 use super::outcome::Outcome;
 use super::plan::Plan;
-use crate::evaluation::Context;
 use crate::evaluation::restart::restart;
+use crate::evaluation::{Context, Rows};
 
 impl Plan {
     /// `None` if this execution takes the ordinary path, as every restart must.
@@ -19,7 +19,14 @@ impl Plan {
     /// The outcome is valid only once the caller has [confirmed](Self::confirmed) it.
     pub(crate) async fn run_assuming(&self, context: &Context) -> Result<Outcome> {
         // A wrong assumption may have caused an error, or hidden an earlier one.
-        self.run(context).await.map_err(|_| restart())
+        match self.run(context).await.map_err(|_| restart())? {
+            // Reading a result that has spilled can fail, which must not happen after a commit.
+            Outcome::Rows {
+                rows: Rows::Stream(_),
+                ..
+            } => Err(restart()),
+            outcome => Ok(outcome),
+        }
     }
 
     /// Passes on the result of confirming the assumptions.

@@ -392,23 +392,21 @@ impl Plan {
                 (Some(result), Some(on_demand)) => unfinished.push(on_demand.provide(
                     result,
                     operation.clone().stream(context),
-                    context.budget(),
+                    context,
                 )),
                 (Some(result), None) => {
                     let (.., rows) = operation.run(context, Demand::All).await?;
-                    context
-                        .subqueries
-                        .set_result(result, rows.collect(context).await?)?;
+                    context.share_result(result, rows).await?;
                 }
             }
         }
         let (command, count, rows) = self.operation.run(context, demand).await?;
-        let rows = rows.collect(context).await?;
+        let rows = rows.complete(context).await?;
         while let Some(mut rest) = unfinished.pop() {
             while rest.try_next().await?.is_some() {}
         }
         compound.finish(context).await?;
-        Ok((command, count, Rows::Ready(rows)))
+        Ok((command, count, rows))
     }
 
     pub(crate) async fn explain(
@@ -604,7 +602,7 @@ impl Operation {
                     // Side effects must be complete, and a restart possible, before the client sees
                     // a row.
                     (rows @ Rows::Stream(_), Demand::All) if *is_volatile => {
-                        Rows::Ready(rows.collect(context).await?)
+                        rows.complete(context).await?
                     }
                     (Rows::Stream(stream), _) => {
                         Rows::Stream(context.scope.interrupt.stream(stream))
@@ -615,13 +613,16 @@ impl Operation {
             }
             Self::Insert(insert) => ("INSERT 0", Box::pin(insert.run(context, None)).await?),
             Self::Modify(modify) => (modify.command(), Box::pin(modify.run(context, None)).await?),
-            Self::Merge(merge) => ("MERGE", (Box::pin(merge.run(context)).await?, Vec::new())),
+            Self::Merge(merge) => (
+                "MERGE",
+                (Box::pin(merge.run(context)).await?, Rows::Ready(Vec::new())),
+            ),
             Self::Inherited(parts) => (
                 parts[0].command(),
                 Box::pin(Modify::run_all(parts, context)).await?,
             ),
         };
-        Ok((command, count, Rows::Ready(rows)))
+        Ok((command, count, rows))
     }
 }
 

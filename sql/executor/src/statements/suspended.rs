@@ -52,7 +52,7 @@ pub(crate) async fn run_to_end(plan: &Plan, context: &Context) -> Result<Outcome
             command,
         } => Outcome::Rows {
             columns,
-            rows: Rows::Ready(rows.collect(context).await?),
+            rows: rows.complete(context).await?,
             command,
         },
         other => other,

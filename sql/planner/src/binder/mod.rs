@@ -168,7 +168,8 @@ pub trait Variables {
     /// The variable that the first one or two of these names mean, and how many of them it takes.
     fn variable(&self, names: &[&str]) -> Result<Option<(Expr, usize)>>;
 
-    /// A transition table of a trigger, as an array of rows.
+    /// A transition table of a trigger, as an array of rows. A table that has spilled has the type
+    /// of one row instead, and no value.
     fn table(&self, name: &str) -> Option<Expr>;
 
     /// Whether a variable hides a column of its name, or is hidden by it. `None` makes the name

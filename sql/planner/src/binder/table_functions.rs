@@ -7,7 +7,7 @@ use super::fields::fields_of;
 use super::scalar::returns_set;
 use super::scope::{Clause, Item, RelationKind, Scope};
 use super::{Binder, column_name, reject};
-use crate::internal::{ColumnId, Expr, ExprKind, Node, Plan};
+use crate::internal::{ColumnId, Expr, ExprKind, Node, OutputColumn, Plan, Query, Subquery};
 
 pub(super) const FUNCTION_CLAUSE: Clause = Clause::Sets("functions in FROM");
 
@@ -46,8 +46,45 @@ impl Binder<'_> {
     }
 
     pub(super) fn transition_table(&mut self, rows: Expr, name: &str) -> Result<(Plan, Scope)> {
+        if rows.ty.is_row() {
+            return self.spilled_transition_table(rows.ty, name);
+        }
         let call = self.in_clause(Clause::Output, |binder| binder.call("unnest", vec![rows]))?;
         self.expand(vec![(String::new(), call)], name.to_owned(), false)
+    }
+
+    /// Has the same columns as the array of a smaller table would.
+    fn spilled_transition_table(&mut self, ty: Type, name: &str) -> Result<(Plan, Scope)> {
+        let id = self.new_column();
+        let placeholder = Query {
+            plan: Plan::default(),
+            columns: vec![OutputColumn::new(id, name, ty)],
+        };
+        let subquery = Subquery::of_transition_table(name, placeholder);
+        let rows = Expr::new(ExprKind::Subquery(subquery), Vec::new(), Type::Void);
+        let row = Expr::column(id, ty);
+        let mut items = Vec::new();
+        let mut fields = Vec::new();
+        self.add_fields(&row, &mut items, &mut fields)?;
+        Ok((
+            Plan::leaf(Node::Shared(vec![(id, ty)], rows)).map(fields),
+            Scope::new(name.to_owned(), items, RelationKind::Function(row)),
+        ))
+    }
+
+    /// Gives each field of a row a column.
+    fn add_fields(
+        &mut self,
+        row: &Expr,
+        items: &mut Vec<Item>,
+        fields: &mut Vec<(ColumnId, Expr)>,
+    ) -> Result<()> {
+        for Item { name, expr, .. } in fields_of(row)? {
+            let id = self.new_column();
+            items.push(Item::new(name, Expr::column(id, expr.ty)));
+            fields.push((id, expr));
+        }
+        Ok(())
     }
 
     /// `unnest` of several arrays stands for one call on each.
@@ -124,11 +161,7 @@ impl Binder<'_> {
             let id = self.new_column();
             self.columns[id].collation = self.derive([&call])?.as_column();
             if call.ty.is_row() {
-                for Item { name, expr, .. } in fields_of(&Expr::column(id, call.ty))? {
-                    let id = self.new_column();
-                    items.push(Item::new(name, Expr::column(id, expr.ty)));
-                    fields.push((id, expr));
-                }
+                self.add_fields(&Expr::column(id, call.ty), &mut items, &mut fields)?;
             } else {
                 items.push(Item::new(
                     self.output_name(&call).unwrap_or(name),

@@ -8,6 +8,7 @@ pub(crate) mod nearest;
 pub(crate) mod on_demand;
 pub(crate) mod scan;
 pub(crate) mod select;
+pub(crate) mod shared;
 pub(crate) mod stored_rows;
 pub(crate) mod table_scan;
 

@@ -9,11 +9,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use futures::{StreamExt, TryStreamExt, stream};
-use sql_planner::internal::{Budget, Query, Subquery, SubqueryKind};
+use sql_planner::internal::{Query, Subquery, SubqueryKind};
 use sql_types::internal::{Datum, Result};
 
 use super::QueryPlan;
-use super::scan::BATCH_ROWS;
+use crate::evaluation::row_store::RowStore;
 use crate::evaluation::{Context, Rows};
 use crate::foundation::{Row, RowStream, lock};
 
@@ -31,13 +31,13 @@ pub(crate) struct OnDemand {
 struct Spool {
     /// Keeps its address from being reused.
     _subquery: Arc<Subquery>,
+    context: Arc<Context>,
     progress: tokio::sync::Mutex<Progress>,
 }
 
 struct Progress {
-    rows: Vec<Row>,
+    rows: RowStore,
     rest: Option<RowStream>,
-    budget: Budget,
 }
 
 impl OnDemand {
@@ -46,10 +46,10 @@ impl OnDemand {
         &self,
         subquery: &Arc<Subquery>,
         rows: RowStream,
-        budget: Budget,
+        context: &Context,
     ) -> RowStream {
         self.has_writers.store(true, Ordering::Relaxed);
-        let spool = Spool::new(subquery, rows, budget);
+        let spool = Spool::new(subquery, rows, context);
         lock(&self.spools).insert(Arc::as_ptr(subquery).addr(), spool.clone());
         spool.read()
     }
@@ -98,11 +98,7 @@ impl Context {
         }
         let mut spools = lock(&on_demand.spools);
         let spool = spools.entry(address).or_insert_with(|| {
-            Spool::new(
-                subquery,
-                self.run_when_read(subquery.query.clone()),
-                self.budget(),
-            )
+            Spool::new(subquery, self.run_when_read(subquery.query.clone()), self)
         });
         Some(spool.clone().read())
     }
@@ -123,14 +119,14 @@ impl Context {
 }
 
 impl Spool {
-    fn new(subquery: &Arc<Subquery>, rows: RowStream, budget: Budget) -> Arc<Self> {
+    fn new(subquery: &Arc<Subquery>, rows: RowStream, context: &Context) -> Arc<Self> {
         let progress = Progress {
-            rows: Vec::new(),
+            rows: RowStore::new(context),
             rest: Some(rows),
-            budget,
         };
         Arc::new(Self {
             _subquery: subquery.clone(),
+            context: context.shared(),
             progress: progress.into(),
         })
     }
@@ -152,18 +148,13 @@ impl Spool {
         {
             match rest.try_next().await? {
                 Some(batch) => {
-                    batch
-                        .iter()
-                        .try_for_each(|row| progress.budget.charge_row(row))?;
-                    progress.rows.extend(batch);
+                    for row in batch {
+                        progress.rows.push(row, &self.context)?;
+                    }
                 }
                 None => progress.rest = None,
             }
         }
-        Ok(progress.rows[position..]
-            .iter()
-            .take(BATCH_ROWS)
-            .cloned()
-            .collect())
+        progress.rows.rows_from(position)
     }
 }

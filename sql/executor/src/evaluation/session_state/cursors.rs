@@ -8,7 +8,7 @@ use sql_planner::{Budget, Memory};
 use sql_types::internal::{Error, Result, TypeArena};
 
 use crate::evaluation::restart::without_restart;
-use crate::evaluation::{Rows, Scope};
+use crate::evaluation::{Context, Rows, Scope};
 use crate::foundation::{Field, Row};
 use crate::syntax::Direction;
 
@@ -43,6 +43,8 @@ struct Cursor {
 /// The part of a cursor's result that has been computed and not discarded.
 pub(crate) struct Window {
     rest: Option<Rows>,
+    /// Whether `rest` has been computed, and only waits in a temporary file.
+    is_complete: bool,
     rows: VecDeque<Row>,
     discarded: i64,
     /// The current row, from 1. Zero is before the first row, and one more than their number is
@@ -110,7 +112,15 @@ impl Scope {
             .cursors
             .take_window(name, &self.types)?;
         let _fetching = self.begin_fetch();
-        window.complete().await.map_err(without_restart)?;
+        // The rows count toward the session's memory, because they outlive the statement.
+        let holding = Scope {
+            memory: self.session.memory.clone(),
+            ..self.clone()
+        };
+        window
+            .complete(&holding.context())
+            .await
+            .map_err(without_restart)?;
         self.session
             .variables()
             .cursors
@@ -126,6 +136,7 @@ impl Window {
         let rest = first.is_some().then_some(rows);
         let mut window = Self {
             rest,
+            is_complete: false,
             rows: VecDeque::new(),
             discarded: 0,
             position: 0,
@@ -185,15 +196,18 @@ impl Window {
             .and_then(|index| self.rows.get(index)))
     }
 
-    async fn complete(&mut self) -> Result<()> {
-        let Some(mut rest) = self.rest.take() else {
+    async fn complete(&mut self, context: &Context) -> Result<()> {
+        self.is_complete = true;
+        let Some(rest) = self.rest.take() else {
             return Ok(());
         };
-        while let Some(batch) = rest.next_batch().await? {
-            batch
-                .iter()
-                .try_for_each(|row| self.budget.charge_row(row))?;
-            self.rows.extend(batch);
+        match rest.complete(context).await? {
+            Rows::Ready(rows) => {
+                rows.iter()
+                    .try_for_each(|row| self.budget.charge_row(row))?;
+                self.rows.extend(rows);
+            }
+            spilled => self.rest = Some(spilled),
         }
         Ok(())
     }
@@ -303,7 +317,7 @@ impl Cursors {
             cursor
                 .window
                 .as_ref()
-                .is_some_and(|window| window.rest.is_some())
+                .is_some_and(|window| window.rest.is_some() && !window.is_complete)
         };
         let incomplete = self
             .open

@@ -27,6 +27,7 @@ use crate::catalog::Catalog;
 use crate::foundation::interrupt::Canceller;
 use crate::foundation::lock;
 use crate::foundation::settings::{Settings, Values};
+use crate::foundation::spillable::BatchFile;
 
 /// Per statement. They are sent when it ends.
 const NOTICES_MAX: usize = 10_000;
@@ -50,6 +51,7 @@ pub(crate) struct SessionState {
     pub(crate) temporary_schema: OnceLock<TemporarySchema>,
     /// The statement that is reading from a suspended query.
     pub(crate) fetcher: Mutex<Weak<Context>>,
+    pub(crate) batch_file: BatchFile,
 }
 
 /// It is in the catalog only once a transaction that used it has committed.

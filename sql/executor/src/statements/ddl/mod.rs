@@ -536,7 +536,7 @@ impl Editor {
             .session()
             .variables()
             .deferred
-            .is_pending_for(table.oid);
+            .is_pending_for(table.oid)?;
         ensure!(
             !is_pending,
             OBJECT_IN_USE,

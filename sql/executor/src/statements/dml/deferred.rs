@@ -12,71 +12,80 @@ use super::exclusion::Exclusion;
 use crate::catalog::rules::{BoundIndex, Rules};
 use crate::evaluation::Context;
 use crate::evaluation::large_values::RowSource;
-use crate::evaluation::session_state::deferred::Work;
+use crate::evaluation::session_state::deferred::{Due, KeyEvent, Work};
 use crate::foundation::spillable::Spillable;
 use crate::foundation::{Row, layout};
 use crate::statements::routines;
 
+/// A referencing table, its foreign key, and why some of that key's values need checking.
+type KeyCheck = (Oid, Oid, KeyEvent);
+
 /// Does the pending work that is no longer deferred, and then what its triggers cause.
 pub(crate) async fn verify_deferred(context: &Context) -> Result<()> {
     loop {
-        let due = context.session().variables().deferred.take_due();
-        // The values of small statements are checked together.
-        let mut merged = BTreeMap::new();
-        let mut spilled = Vec::new();
-        if due.is_empty() {
+        let due = context.session().variables().deferred.take_due(context)?;
+        let Some(due) = due else {
             return Ok(());
-        }
-        // A table or constraint may have been dropped since.
-        let rules = |oid| {
-            context
-                .catalog()
-                .table(oid)
-                .map(|_| context.catalog().rules(oid))
-                .transpose()
         };
-        for pending in &due {
-            match &pending.work {
-                Work::ForeignKey(child, event, Spillable::Resident(values)) => merged
-                    .entry((*child, pending.constraint, *event))
-                    .or_insert_with(BTreeSet::new)
-                    .extend(values.iter().cloned()),
-                Work::ForeignKey(child, event, values) => {
-                    spilled.push(((*child, pending.constraint, *event), values));
-                }
-                Work::Index(index, keys) if let Some(rules) = rules(pending.source)? => {
-                    verify_written(context, &rules, *index, &keys.load()?).await?
-                }
-                Work::Trigger(call)
-                    if context
-                        .catalog()
-                        .objects()
-                        .get(pending.constraint)
-                        .is_some() =>
-                {
-                    _ = routines::fire(context, call)?
-                }
-                _ => {}
-            }
-        }
-        let merged = merged
-            .into_iter()
-            .map(|(key, values)| (key, Spillable::Resident(values)));
-        let spilled = spilled
-            .into_iter()
-            .map(|(key, values)| (key, values.clone()));
-        for ((child, constraint, event), values) in Vec::from_iter(merged.chain(spilled)) {
-            if let Some(link) = rules(child)?.and_then(|rules| {
-                rules
-                    .outgoing
-                    .iter()
-                    .find(|link| link.oid == constraint)
-                    .cloned()
-            }) {
+        for ((child, constraint, event), values) in run_all_but_foreign_keys(context, due).await? {
+            if let Some(rules) = current_rules(context, child)?
+                && let Some(link) = rules.outgoing.iter().find(|link| link.oid == constraint)
+            {
+                context.check_interrupt()?;
                 link.verify(context, event, values.into_loaded()?).await?;
             }
         }
     }
+}
+
+/// Returns the values of foreign keys, which are checked last.
+async fn run_all_but_foreign_keys(
+    context: &Context,
+    mut due: Due,
+) -> Result<Vec<(KeyCheck, Spillable<BTreeSet<Row>>)>> {
+    let is_large = due.has_spilled();
+    let mut key_checks = Vec::new();
+    while let Some(batch) = due.next_batch()? {
+        // The values of small statements are checked together.
+        let mut merged = BTreeMap::<KeyCheck, BTreeSet<Row>>::new();
+        for pending in &batch {
+            let constraint = pending.constraint;
+            match &pending.work {
+                Work::ForeignKey(child, event, Spillable::Resident(values)) => merged
+                    .entry((*child, constraint, *event))
+                    .or_default()
+                    .extend(values.iter().cloned()),
+                Work::ForeignKey(child, event, values) => {
+                    key_checks.push(((*child, constraint, *event), values.clone()));
+                }
+                Work::Index(index, keys) => {
+                    if let Some(rules) = current_rules(context, pending.source)? {
+                        verify_written(context, &rules, *index, &keys.load()?).await?;
+                    }
+                }
+                Work::Trigger(call) => {
+                    if context.catalog().objects().get(constraint).is_some() {
+                        routines::fire(context, call)?;
+                    }
+                }
+            }
+        }
+        for (check, values) in merged {
+            let values = if is_large {
+                context.spill(&values)?
+            } else {
+                Spillable::Resident(values)
+            };
+            key_checks.push((check, values));
+        }
+    }
+    Ok(key_checks)
+}
+
+/// `None` if the table has been dropped since the work was postponed.
+fn current_rules(context: &Context, oid: Oid) -> Result<Option<Arc<Rules>>> {
+    let catalog = context.catalog();
+    catalog.table(oid).map(|_| catalog.rules(oid)).transpose()
 }
 
 /// Checks the rows that the transaction has written under these keys, as they are now.

@@ -282,7 +282,7 @@ impl Enforcement<'_> {
                 .session()
                 .variables()
                 .deferred
-                .postpone(pending, context.types());
+                .postpone(pending, context)?;
             if let Some(Work::Index(index, keys)) = due {
                 verify_written(context, rules, index, &keys.into_loaded()?).await?;
             }
@@ -358,7 +358,7 @@ async fn verify_or_defer(context: &Context, checks: Vec<Check>) -> Result<()> {
             .session()
             .variables()
             .deferred
-            .postpone(pending, context.types());
+            .postpone(pending, context)?;
         if let Some(Work::ForeignKey(.., values)) = due {
             link.verify(context, event, values.into_loaded()?).await?;
         }

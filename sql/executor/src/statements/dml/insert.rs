@@ -12,10 +12,10 @@ use super::upsert::{Upsert, arbiters};
 use super::{Handoff, Returning, Target, assigned_columns, default_values};
 use crate::catalog::Catalog;
 use crate::catalog::rules::{Rules, uses_sequence};
-use crate::evaluation::Context;
 use crate::evaluation::explain::Stage;
 use crate::evaluation::query::QueryPlan;
 use crate::evaluation::query::scan::BATCH_ROWS;
+use crate::evaluation::{Context, Rows};
 use crate::foundation::Row;
 use crate::foundation::short::are_short;
 use crate::statements::plan::Input;
@@ -138,7 +138,7 @@ impl Insert {
         &self,
         context: &Context,
         handoff: Option<Handoff>,
-    ) -> Result<(u64, Vec<Row>)> {
+    ) -> Result<(u64, Rows)> {
         let update = self
             .upsert
             .as_ref()
@@ -196,7 +196,7 @@ impl Insert {
             }
         }
         target.finish().await?;
-        Ok((returning.count, returning.rows))
+        Ok((returning.count, returning.rows.into_rows(context)))
     }
 
     async fn evaluate(&self, context: &Context, list: &[Vec<Option<Expr>>]) -> Result<Vec<Row>> {

@@ -23,7 +23,7 @@ mod triggers;
 mod upsert;
 mod writer;
 
-use sql_planner::internal::{Assignment, Budget, Expr};
+use sql_planner::internal::{Assignment, Expr};
 use sql_types::internal::{Datum, Error, Result};
 
 pub use self::copy::CopyIn;
@@ -40,6 +40,7 @@ pub(crate) use self::triggers::TriggerEvent;
 pub(crate) use self::writer::{Writer, default_values};
 use crate::catalog::rules::Rules;
 use crate::evaluation::Context;
+use crate::evaluation::row_store::RowStore;
 use crate::foundation::Row;
 
 /// Counts affected rows and evaluates `RETURNING` on them.
@@ -49,8 +50,7 @@ struct Returning<'a> {
     /// followed by the proposed one, from which `xmax` is computed.
     width: usize,
     count: u64,
-    rows: Vec<Row>,
-    budget: Budget,
+    rows: RowStore,
     /// Takes each row instead of `rows`.
     handoff: Option<Handoff>,
 }
@@ -61,8 +61,7 @@ impl<'a> Returning<'a> {
             exprs,
             width: 0,
             count: 0,
-            rows: Vec::new(),
-            budget: context.budget(),
+            rows: RowStore::new(context),
             handoff: None,
         }
     }
@@ -78,8 +77,7 @@ impl<'a> Returning<'a> {
             if let Some(handoff) = &self.handoff {
                 handoff.send(values).await;
             } else {
-                self.budget.charge_row(&values)?;
-                self.rows.push(values);
+                self.rows.push(values, context)?;
             }
         }
         Ok(())

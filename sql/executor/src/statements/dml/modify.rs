@@ -11,12 +11,13 @@ use sql_types::Result;
 use super::{Handoff, Returning, Target, assign, assigned_columns};
 use crate::catalog::Catalog;
 use crate::catalog::rules::Rules;
-use crate::evaluation::Context;
 use crate::evaluation::large_values::ColumnUse;
 use crate::evaluation::locks::rows::{LockRequest, lock_and_recheck};
 use crate::evaluation::query::QueryPlan;
 use crate::evaluation::query::access::AccessPath;
 use crate::evaluation::query::scan::Cursor;
+use crate::evaluation::row_store::RowStore;
+use crate::evaluation::{Context, Rows};
 use crate::foundation::short::are_short;
 use crate::foundation::{Row, layout};
 use crate::statements::plan::Input;
@@ -135,7 +136,7 @@ impl Modify {
         &self,
         context: &Context,
         handoff: Option<Handoff>,
-    ) -> Result<(u64, Vec<Row>)> {
+    ) -> Result<(u64, Rows)> {
         let (event, assigned) = self
             .assignments
             .as_ref()
@@ -160,7 +161,7 @@ impl Modify {
             Box::pin(self.search_and_change(context, &mut target, &mut returning)).await?;
         }
         target.finish().await?;
-        Ok((returning.count, returning.rows))
+        Ok((returning.count, returning.rows.into_rows(context)))
     }
 
     /// Finds and locks all rows, unless that takes a scan and a recheck.
@@ -186,20 +187,18 @@ impl Modify {
     }
 
     /// Runs one statement on a table and on those that inherit from it.
-    pub(crate) async fn run_all(parts: &[Self], context: &Context) -> Result<(u64, Vec<Row>)> {
+    pub(crate) async fn run_all(parts: &[Self], context: &Context) -> Result<(u64, Rows)> {
         parts
             .iter()
             .for_each(|part| context.guard(part.rules.table.oid));
         let mut total = 0;
-        let mut returned = Vec::new();
-        let mut budget = context.budget();
+        let mut returned = RowStore::new(context);
         for part in parts {
             let (count, rows) = part.run(context, None).await?;
-            rows.iter().try_for_each(|row| budget.charge_row(row))?;
             total += count;
-            returned.extend(rows);
+            returned.append(rows, context).await?;
         }
-        Ok((total, returned))
+        Ok((total, returned.into_rows(context)))
     }
 
     async fn search_and_change(

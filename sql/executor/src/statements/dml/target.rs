@@ -5,10 +5,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use sql_planner::Budget;
 use sql_planner::effects::{RowCheck, Subject};
 use sql_planner::metadata::Oid;
-use sql_planner::objects::{Event, row_type};
+use sql_planner::objects::Event;
 use sql_storage::{LockMode, LockWait};
 use sql_types::internal::{Datum, Result};
 
@@ -20,7 +19,7 @@ use super::{Returning, Writer};
 use crate::catalog::partitions::convert;
 use crate::catalog::rules::Rules;
 use crate::evaluation::Context;
-use crate::evaluation::statement_state::{KeyChanges, Transitions};
+use crate::evaluation::statement_state::{KeyChanges, TransitionTable, Transitions};
 use crate::foundation::offload::leave_io_thread;
 use crate::foundation::short::are_short;
 use crate::foundation::{Row, layout, lock};
@@ -34,7 +33,6 @@ pub(super) struct Target {
     /// The names of the columns that an update assigns.
     assigned: Vec<String>,
     writers: BTreeMap<Oid, Writer>,
-    budget: Budget,
 }
 
 impl Target {
@@ -55,7 +53,12 @@ impl Target {
             .any(|trigger| trigger.needs_transitions());
         let mut events: Vec<_> = events
             .iter()
-            .map(|event| (*event, keeps_rows.then(Transitions::default)))
+            .map(|event| {
+                (
+                    *event,
+                    keeps_rows.then(|| TransitionTable::new_pair(context)),
+                )
+            })
             .collect();
         let mut continued = Vec::new();
         if let Some(compound) = context.running_parts() {
@@ -82,7 +85,6 @@ impl Target {
             events,
             assigned,
             writers: BTreeMap::new(),
-            budget: context.budget(),
         };
         for (event, _) in target
             .events
@@ -470,16 +472,12 @@ impl Target {
     ) -> Result<()> {
         if let Some(transitions) = self.trigger_event(event, None).transitions.cloned() {
             let table = &self.rules.table;
-            let ty = row_type(table, self.context.types());
             for (list, row) in lock(&transitions).iter_mut().zip([&old, &new]) {
-                row.iter().try_for_each(|row| self.budget.charge_row(row))?;
-                list.extend(row.as_ref().map(|row| {
-                    ty.compose(
-                        table
-                            .visible_columns()
-                            .map(|(position, _)| row[position].clone()),
-                    )
-                }));
+                if let Some(row) = row {
+                    let columns = table.visible_columns();
+                    let values = columns.map(|(position, _)| row[position].clone());
+                    list.push(values.collect(), &self.context)?;
+                }
             }
         }
         returning

@@ -204,12 +204,16 @@ impl Context {
             .try_for_each(|call| self.fire_or_postpone(call))
     }
 
-    fn fire_or_postpone(&self, call: TriggerCall) -> Result<()> {
+    fn fire_or_postpone(&self, mut call: TriggerCall) -> Result<()> {
         let deferral = call
             .trigger
             .trigger()
             .and_then(|trigger| trigger.constraint)
             .unwrap_or_default();
+        if deferral.deferrable {
+            // Only the table's other triggers can name them, and they end with the statement.
+            call.transitions = None;
+        }
         let pending = Pending {
             constraint: call.trigger.oid,
             deferral,
@@ -220,7 +224,7 @@ impl Context {
             .session()
             .variables()
             .deferred
-            .postpone(pending, self.types());
+            .postpone(pending, self)?;
         if let Some(Work::Trigger(call)) = due {
             routines::fire(self, &call)?;
         }

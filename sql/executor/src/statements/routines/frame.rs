@@ -1,7 +1,7 @@
 //! The variables of one call. Blocks push and pop them, so a variable has the same position
 //! whenever a statement runs.
 
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 
 use sql_planner::binder::Variables;
 use sql_planner::internal::{Expr, ExprKind};
@@ -10,6 +10,7 @@ use sql_types::internal::{CastContext, Datum, NO_TYPMOD, Result, Type, TypeArena
 
 use super::value::Value;
 use crate::evaluation::Context;
+use crate::evaluation::statement_state::TriggerCall;
 use crate::foundation::lock;
 
 #[derive(Clone)]
@@ -39,6 +40,8 @@ pub(super) struct Frame {
     /// See [`Variables::hides_columns`].
     pub(super) hides_columns: Option<bool>,
     pub(super) language: Language,
+    /// Set for a trigger whose transition tables have spilled.
+    pub(super) trigger_call: Option<Arc<TriggerCall>>,
     /// Keeps the types that `record` variables get.
     types: TypeArena,
 }
@@ -58,6 +61,7 @@ impl Frame {
             outputs: Vec::new(),
             hides_columns: (language == Language::Sql).then_some(false),
             language,
+            trigger_call: None,
             types: context.types().clone(),
         };
         frame.declare(

@@ -100,11 +100,12 @@ fn resolve_type(declared: &DeclaredType, context: &Context) -> Result<(Type, i32
 
 impl<'a> Interpreter<'a> {
     pub(super) fn new(
-        scope: Scope,
-        frame: Frame,
+        mut scope: Scope,
+        mut frame: Frame,
         can_write: bool,
         control: Option<&'a mut dyn Control>,
     ) -> Self {
+        scope.trigger_call = frame.trigger_call.take();
         Self {
             context: scope.context(),
             scope,
@@ -538,8 +539,8 @@ impl<'a> Interpreter<'a> {
                 is_strict,
             } => self.execute_into(source, into, *is_strict)?,
             Step::Perform(sql) => self
-                .run_sql_statement(sql, None, Consumer::AllRows)
-                .map(|executed| self.count(executed.rows.len() as u64))?,
+                .run_sql_statement(sql, None, Consumer::Count)
+                .map(|executed| self.count(executed.count.unwrap_or(0)))?,
             Step::Raise(raise) => self.raise(raise)?,
             Step::Assert(condition, message) => self.assert(condition, message.as_ref())?,
             Step::Diagnostics { is_stacked, items } => self.diagnostics(*is_stacked, items)?,

@@ -27,6 +27,8 @@ const PREFETCH_ROWS: usize = 50;
 pub(super) struct LoopRows {
     fetched: VecDeque<Row>,
     rest: Option<Rows>,
+    /// Whether `rest` has been computed, so that it needs no transaction.
+    is_complete: bool,
     /// The query's statement, until the query has ended.
     running: Option<Nested>,
     budget: Budget,
@@ -54,6 +56,18 @@ impl LoopRows {
         rows.iter()
             .try_for_each(|row| self.budget.charge_row(row))?;
         self.fetched.extend(rows);
+        Ok(())
+    }
+
+    fn complete(&mut self, context: &Context) -> Result<()> {
+        if let Some(rest) = self.rest.take_if(|_| !self.is_complete) {
+            let rest = context
+                .wait(rest.complete(context))
+                .map_err(without_restart)?;
+            self.end_query();
+            self.rest = Some(rest);
+            self.is_complete = true;
+        }
         Ok(())
     }
 
@@ -182,6 +196,7 @@ impl Interpreter<'_> {
         self.loops.push(LoopRows {
             fetched: std::mem::take(&mut executed.rows).into(),
             rest: executed.rest.take(),
+            is_complete: executed.is_complete,
             running: executed.running.take(),
             budget: self.scope.memory.budget(),
         });
@@ -207,7 +222,7 @@ impl Interpreter<'_> {
         self.loops
             .iter_mut()
             .rev()
-            .try_for_each(|rows| rows.fetch(usize::MAX, &self.context))
+            .try_for_each(|rows| rows.complete(&self.context))
     }
 
     fn for_each<T>(

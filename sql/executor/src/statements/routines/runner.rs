@@ -18,7 +18,7 @@ use crate::foundation::{Field, Row, lock};
 use crate::statements::ddl;
 use crate::statements::outcome::{Outcome, Tag};
 use crate::statements::plan::{Demand, Plan};
-use crate::statements::suspended::open_cursor;
+use crate::statements::suspended::{open_cursor, run_to_end};
 use crate::statements::utility::run_utility;
 use crate::syntax::memory::reserve;
 use crate::syntax::{self, Destination, Planned, Statement, TransactionControl, Utility};
@@ -34,9 +34,11 @@ pub(super) struct Executed {
     pub(super) rows: Vec<Row>,
     /// Of the rows returned or changed, if it is a statement that has any.
     pub(super) count: Option<u64>,
-    /// The rows of a query with side effects that have not been computed yet. Only a loop or a
-    /// cursor gets any.
+    /// The rows of a query with side effects that have not been computed yet, or those of a large
+    /// result. Only a loop or a cursor gets any.
     pub(super) rest: Option<Rows>,
+    /// Whether `rest` has been computed, and only waits in a temporary file.
+    pub(super) is_complete: bool,
     /// The statement, if a loop's query is still running. The statements of the loop's body run
     /// inside it.
     pub(super) running: Option<Nested>,
@@ -47,6 +49,8 @@ pub(super) struct Executed {
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Consumer {
     AllRows,
+    /// Only their number is wanted.
+    Count,
     FirstRows(usize),
     /// A `FOR` loop, which starts with this many rows.
     Loop(usize),
@@ -317,7 +321,10 @@ impl Interpreter<'_> {
                 restarts += 1;
                 continue;
             };
-            if matches!(consumer, Consumer::Loop(_)) && executed.rest.is_some() {
+            if matches!(consumer, Consumer::Loop(_))
+                && executed.rest.is_some()
+                && !executed.is_complete
+            {
                 // The query goes on while the loop's body runs, so its statement stays open.
                 executed.running = nested;
             } else if let Some(nested) = nested {
@@ -374,6 +381,7 @@ impl Interpreter<'_> {
             "this statement is not allowed in a non-volatile function"
         );
         let mut rows_wanted = usize::MAX;
+        let mut is_complete = false;
         let outcome = match &sql.statement {
             Statement::Empty => Outcome::Empty,
             Statement::Utility(utility) => run_utility(scope, utility).await?,
@@ -445,6 +453,10 @@ impl Interpreter<'_> {
                         rows_wanted = 0;
                         open_cursor(&plan, &context).await?
                     }
+                    Consumer::Loop(_) | Consumer::Cursor => {
+                        is_complete = true;
+                        run_to_end(&plan, &context).await?
+                    }
                     _ => plan.run(&context).await?,
                 }
             }
@@ -465,6 +477,26 @@ impl Interpreter<'_> {
             ),
         };
         let executed = match outcome {
+            Outcome::Rows { mut rows, .. } if consumer == Consumer::Count => {
+                let mut count = 0;
+                while let Some(batch) = rows.next_batch().await? {
+                    count += batch.len() as u64;
+                }
+                Executed {
+                    count: Some(count),
+                    ..Executed::default()
+                }
+            }
+            Outcome::Rows {
+                columns,
+                rows: spilled @ Rows::Stream(_),
+                ..
+            } if is_complete => Executed {
+                columns: Some(columns),
+                rest: Some(spilled),
+                is_complete,
+                ..Executed::default()
+            },
             Outcome::Rows {
                 columns,
                 rows: mut source,
@@ -479,6 +511,7 @@ impl Interpreter<'_> {
                     count: Some(rows.len() as u64),
                     rows,
                     rest,
+                    is_complete,
                     running: None,
                     _budget: Some(budget),
                 }

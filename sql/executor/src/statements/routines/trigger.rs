@@ -1,5 +1,7 @@
 //! Calls the function of a trigger.
 
+use std::sync::Arc;
+
 use sql_planner::objects::{Callee, Timing, Trigger, row_type};
 use sql_types::internal::{Datum, Error, Result, Type, resolve_function};
 
@@ -106,7 +108,13 @@ pub(crate) fn fire(context: &Context, call: &TriggerCall) -> Result<Datum> {
     }
     for (position, name) in trigger.transition_tables.iter().enumerate() {
         if let Some((name, rows)) = name.as_ref().zip(call.transitions.as_ref()) {
-            frame.declare_table(name, ty.array()?, lock(rows)[position].clone().into());
+            if let Some(array) = lock(rows)[position].as_array(ty) {
+                frame.declare_table(name, ty.array()?, array);
+            } else {
+                // The variable's type tells the binder, and keeps the two kinds of plan apart.
+                frame.declare_table(name, ty, Datum::Null);
+                frame.trigger_call = Some(Arc::new(call.clone()));
+            }
         }
     }
     run(context, object, routine, frame, ty, None)
