@@ -266,7 +266,9 @@ class CopyFormats(unittest.TestCase):
         for size, code in [(17 << 20, "54000"), (40 << 20, "53200"), (129 << 20, "54000")]:
             file = to_file(pa.table({"v": ["x" * size]}), compression="zstd", use_dictionary=False, write_statistics=False)
             self.assertEqual(load(self.ours, "t", "format parquet", file), code, size)
-        self.assertEqual(load(self.ours, "t", "format parquet", b"PAR1" + bytes(33 << 20)), "53200")
+        self.assertEqual(load(self.ours, "t", "format parquet", b"PAR1" + bytes(33 << 20)), "22P04")
+        footer = bytes(33 << 20)
+        self.assertEqual(load(self.ours, "t", "format parquet", b"PAR1" + footer + len(footer).to_bytes(4, "little") + b"PAR1"), "53200")
         self.assertEqual(load(self.ours, "t", "format parquet", to_file(pa.table({"v": ["x"]}), compression="brotli")), "0A000")
         self.assertEqual(load(self.ours, "t", "format jsonl", b" " * (33 << 20)), "53200")
         large = pq.ParquetFile(

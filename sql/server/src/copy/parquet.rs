@@ -5,6 +5,7 @@
 //! end the process.
 
 mod column;
+mod input;
 mod pages;
 mod read;
 mod schema;

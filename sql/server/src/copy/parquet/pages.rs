@@ -1,6 +1,7 @@
 //! Decompresses the pages of a column chunk, and checks every size by which their decoder
 //! allocates.
 
+use std::ops::Range;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -12,12 +13,14 @@ use parquet::errors::ParquetError;
 use parquet::schema::types::ColumnDescPtr;
 use sql_types::internal::{Budget, Env, Error, Result};
 
+use super::input::{BLOCK_BYTES, Input};
 use super::thrift::{Struct, take, varint};
 use super::{damaged, too_large};
 
 /// Both apply after decompression.
 const PAGE_BYTES_MAX: usize = 128 << 20;
 const ROW_GROUP_BYTES_MAX: usize = 4 << 30;
+const PAGE_HEADER_BYTES_MAX: usize = 16 << 20;
 const DELTA_BLOCK_VALUES_MAX: usize = 1 << 16;
 /// The most that a decoded value takes with its levels, in a vector that grows by doubling.
 const VALUE_BYTES: usize = 2 * (size_of::<ByteArray>() + 4);
@@ -91,7 +94,7 @@ impl PageMemory {
 /// What the columns of a row group share.
 #[derive(Clone)]
 pub(super) struct RowGroup {
-    pub(super) file: Bytes,
+    pub(super) file: Arc<Input>,
     pub(super) decompressed_bytes: Arc<AtomicUsize>,
     pub(super) env: Arc<dyn Env>,
 }
@@ -101,7 +104,10 @@ pub(super) struct Pages {
     descriptor: ColumnDescPtr,
     codec: Codec,
     /// The rest of the column chunk.
-    unread: Bytes,
+    unread: Range<usize>,
+    /// A copy of the start of `unread`.
+    buffer: Bytes,
+    buffer_memory: Budget,
     values_left: usize,
     memory: PageMemory,
 }
@@ -112,6 +118,7 @@ impl Pages {
         chunk: &Struct,
         descriptor: ColumnDescPtr,
         memory: PageMemory,
+        buffer_memory: Budget,
     ) -> Result<Self> {
         let codec = match chunk.number::<usize>(CODEC)? {
             0 => Codec::None,
@@ -132,17 +139,17 @@ impl Pages {
             .ok()
             .filter(|offset| *offset > 0)
             .map_or_else(|| chunk.number(DATA_OFFSET), Ok)?;
-        let unread = group
-            .file
-            .get(offset..offset.saturating_add(chunk.number(CHUNK_SIZE)?));
-        let unread = group
-            .file
-            .slice_ref(unread.ok_or_else(|| damaged("a column ends after the file"))?);
+        let unread = offset..offset.saturating_add(chunk.number(CHUNK_SIZE)?);
+        if unread.end > group.file.len() {
+            return Err(damaged("a column ends after the file"));
+        }
         Ok(Self {
             group,
             descriptor,
             codec,
             unread,
+            buffer: Bytes::new(),
+            buffer_memory,
             values_left: chunk.number(VALUE_COUNT)?,
             memory,
         })
@@ -151,11 +158,10 @@ impl Pages {
     fn next_page(&mut self) -> Result<Option<Page>> {
         while self.values_left > 0 {
             self.group.env.check_interrupt()?;
-            let chunk = self.unread.clone();
-            let mut input = &chunk[..];
+            let encoded = self.take_encoded_page()?;
+            let mut input = &encoded[..];
             let header = Struct::read(&mut input)?;
             let stored = take(&mut input, header.number(COMPRESSED_SIZE)?)?;
-            self.unread = chunk.slice_ref(input);
             if header
                 .integer(CHECKSUM)
                 .is_some_and(|checksum| checksum as u32 != crc32fast::hash(stored))
@@ -176,6 +182,39 @@ impl Pages {
             }
         }
         Ok(None)
+    }
+
+    /// The next page with its header.
+    fn take_encoded_page(&mut self) -> Result<Bytes> {
+        let header_bytes_max = self.unread.len().min(PAGE_HEADER_BYTES_MAX);
+        let len = loop {
+            let mut rest = &self.buffer[..];
+            match Struct::read(&mut rest) {
+                Ok(header) => {
+                    let header_bytes = self.buffer.len() - rest.len();
+                    break header_bytes.saturating_add(header.number(COMPRESSED_SIZE)?);
+                }
+                Err(error) if self.buffer.len() >= header_bytes_max => return Err(error),
+                // Only reading a header tells its length.
+                Err(_) => self.fill_buffer(2 * self.buffer.len())?,
+            }
+        };
+        if len > self.unread.len() {
+            return Err(damaged("a length exceeds the data"));
+        } else if len > self.buffer.len() {
+            self.fill_buffer(len)?;
+        }
+        self.unread.start += len;
+        Ok(self.buffer.split_to(len))
+    }
+
+    /// Buffers at least `len` bytes, or the rest of the chunk.
+    fn fill_buffer(&mut self, len: usize) -> Result<()> {
+        let Range { start, end } = self.unread;
+        let range = start..end.min(start + len.max(BLOCK_BYTES));
+        self.buffer = Bytes::new();
+        self.buffer = self.group.file.read(range, &mut self.buffer_memory)?;
+        Ok(())
     }
 
     fn dictionary_page(&self, header: &Struct, stored: &[u8]) -> Result<Page> {

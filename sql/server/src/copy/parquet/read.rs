@@ -1,5 +1,4 @@
-//! Reads the rows of a Parquet file. Its metadata comes last, so the whole file is received first,
-//! and counts toward the statement's memory.
+//! Reads the rows of a Parquet file. Its metadata comes last, so the whole file is received first.
 
 use std::sync::Arc;
 
@@ -9,6 +8,7 @@ use sql_types::internal::{Budget, Env, Error, Memory, Result, Type};
 
 use super::column::{self, Column};
 use super::damaged;
+use super::input::Input;
 use super::pages::{PageMemory, Pages, RowGroup};
 use super::schema::{Source, sources};
 use super::thrift::Struct;
@@ -31,8 +31,7 @@ pub(crate) struct Reader {
     ignores_extra_columns: bool,
     env: Arc<dyn Env>,
     memory: Memory,
-    received: Vec<u8>,
-    file_memory: Budget,
+    received: Input,
     /// Set once the first row is requested.
     file: Option<File>,
     /// The readers of the current row group.
@@ -41,33 +40,46 @@ pub(crate) struct Reader {
 }
 
 struct File {
-    bytes: Bytes,
+    input: Arc<Input>,
     sources: Vec<Source>,
     /// The metadata of the unread row groups.
     row_groups: Bytes,
     /// The rows that those must have.
     rows_left: usize,
+    _footer_memory: Budget,
 }
 
 impl File {
-    fn new(bytes: Bytes, targets: &[(String, Type)], ignores_extra_columns: bool) -> Result<Self> {
-        let body = bytes
-            .strip_prefix(MAGIC)
-            .and_then(|rest| rest.strip_suffix(MAGIC))
-            .and_then(<[u8]>::split_last_chunk);
-        let (body, length) = body.ok_or_else(|| damaged("it is truncated, and has no footer"))?;
-        let start = body
-            .len()
-            .checked_sub(u32::from_le_bytes(*length) as usize)
+    fn new(
+        input: Input,
+        targets: &[(String, Type)],
+        ignores_extra_columns: bool,
+        memory: &Memory,
+    ) -> Result<Self> {
+        let truncated = || damaged("it is truncated, and has no footer");
+        let mut budget = memory.budget();
+        // The file ends with its footer, the footer's length and the magic bytes.
+        let end = input.len().checked_sub(size_of::<u32>() + MAGIC.len());
+        let end = end
+            .filter(|end| *end >= MAGIC.len())
+            .ok_or_else(truncated)?;
+        let trailer = input.read(end..input.len(), &mut budget)?;
+        let length = trailer.strip_suffix(MAGIC).and_then(<[u8]>::first_chunk);
+        let length = u32::from_le_bytes(*length.ok_or_else(truncated)?);
+        let start = end
+            .checked_sub(length as usize)
+            .filter(|start| *start >= MAGIC.len())
             .ok_or_else(|| damaged("its footer is longer than the file"))?;
-        let metadata = Struct::read(&mut &body[start..])?;
+        let footer = input.read(start..end, &mut budget)?;
+        let metadata = Struct::read(&mut &footer[..])?;
         let sources = sources(metadata.list(SCHEMA), targets, ignores_extra_columns)?;
         let rows_left = metadata.number(FILE_ROW_COUNT)?;
         Ok(Self {
             sources,
-            row_groups: bytes.slice_ref(metadata.list(ROW_GROUPS)),
+            row_groups: footer.slice_ref(metadata.list(ROW_GROUPS)),
             rows_left,
-            bytes,
+            input: Arc::new(input),
+            _footer_memory: budget,
         })
     }
 }
@@ -79,15 +91,14 @@ impl Reader {
             .iter()
             .map(|column| (column.name.clone(), column.ty))
             .collect();
-        let file_memory = memory.budget();
+        let received = Input::new(memory);
         let memory = memory.clone();
         Self {
             targets,
             ignores_extra_columns: layout.ignores_extra_columns,
             env,
             memory,
-            received: Vec::new(),
-            file_memory,
+            received,
             file: None,
             columns: Vec::new(),
             rows_left: 0,
@@ -95,18 +106,18 @@ impl Reader {
     }
 
     pub(crate) fn push(&mut self, data: &[u8]) -> Result<()> {
-        let len = self.received.len();
-        let capacity = self.received.capacity();
-        if len + data.len() > capacity {
-            let more = data.len().max(capacity / 8);
-            self.file_memory.charge_bytes(len + more - capacity)?;
-            self.received.reserve_exact(more);
+        let is_start_checked = self.received.len() >= MAGIC.len();
+        self.received.push(data, &self.memory)?;
+        if is_start_checked || self.received.len() < MAGIC.len() {
+            return Ok(());
         }
-        self.received.extend_from_slice(data);
-        match self.received.get(..MAGIC.len()) {
-            None | Some(MAGIC) => Ok(()),
-            Some(ENCRYPTED_MAGIC) => Err(Error::unsupported("an encrypted Parquet file")),
-            Some(_) => Err(damaged("it does not start with \"PAR1\"")),
+        match &self
+            .received
+            .read(0..MAGIC.len(), &mut self.memory.budget())?[..]
+        {
+            MAGIC => Ok(()),
+            ENCRYPTED_MAGIC => Err(Error::unsupported("an encrypted Parquet file")),
+            _ => Err(damaged("it does not start with \"PAR1\"")),
         }
     }
 
@@ -115,9 +126,10 @@ impl Reader {
         let file = match &mut self.file {
             Some(file) => file,
             unread => unread.insert(File::new(
-                std::mem::take(&mut self.received).into(),
+                std::mem::replace(&mut self.received, Input::new(&self.memory)),
                 &self.targets,
                 self.ignores_extra_columns,
+                &self.memory,
             )?),
         };
         while self.rows_left == 0 {
@@ -139,7 +151,7 @@ impl Reader {
                 .ok_or_else(|| damaged("it has more rows than its footer states"))?;
             if self.rows_left > 0 {
                 let group = RowGroup {
-                    file: file.bytes.clone(),
+                    file: file.input.clone(),
                     decompressed_bytes: Arc::default(),
                     env: self.env.clone(),
                 };
@@ -180,6 +192,7 @@ fn open_columns(
         (position..source.position).try_for_each(|_| Struct::read(&mut chunks).map(drop))?;
         position = source.position + 1;
         let chunk = Struct::read(&mut chunks)?;
+        let buffer_memory = memory.budget();
         let memory = PageMemory::new(memory.budget());
         if chunk.bytes(CHUNK_PATH).is_some_and(|path| !path.is_empty()) {
             return Err(Error::unsupported("a Parquet column in another file"));
@@ -189,6 +202,7 @@ fn open_columns(
             &chunk.child(CHUNK_METADATA)?,
             source.descriptor.clone(),
             memory.clone(),
+            buffer_memory,
         )?;
         columns.push((index, column::open(source, pages, memory)));
     }
