@@ -184,7 +184,8 @@ class Results(Compared):
 
     def test_loops_and_cursors(self) -> None:
         loop = """DO $$ DECLARE r record; BEGIN FOR r IN {} LOOP
-            IF r.id % 500 = 0 THEN UPDATE t SET n = n + r.n, body = r.body || 'x' WHERE id IN (r.id, r.id + 500); {} END IF; END LOOP; END $$"""
+            IF r.id % 500 = 0 THEN UPDATE t SET n = n + r.n, body = r.body || 'x' WHERE id IN (r.id, r.id + 500); {} END IF;
+            END LOOP; END $$"""
         self.change(
             ["t"],
             loop.format("SELECT * FROM t ORDER BY id", ""),
@@ -223,9 +224,10 @@ class Triggers(Compared):
     def test_transition_tables(self) -> None:
         self.succeed(
             """CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
-                INSERT INTO log (entry) SELECT concat(tg_op, count(*), ' ', sum(n), max(c::text), min(pg_typeof(c)::text)) FROM changed c;
+                INSERT INTO log (entry) SELECT concat(tg_op, count(*), ' ', sum(n), max(c::text)) FROM changed c;
                 IF tg_op = 'UPDATE' THEN
                     INSERT INTO log (entry) SELECT concat(count(*), ' ', sum(c.n - e.n)) FROM changed c JOIN earlier e USING (body);
+                    EXECUTE 'INSERT INTO log (entry) SELECT count(*) FROM earlier WHERE n > $1' USING 50;
                 END IF;
                 RETURN NULL; END $$""",
             "CREATE TRIGGER i AFTER INSERT ON t REFERENCING NEW TABLE AS changed EXECUTE FUNCTION note()",

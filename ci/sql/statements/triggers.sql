@@ -15,6 +15,11 @@ set session_replication_role = replica; insert into t values (5, -5); reset sess
 create function sums() returns trigger language plpgsql as $$ begin
   insert into log (what) select (select sum(n) from before) || '>' || sum(n) from after\; return null\; end $$;
 create trigger e after update on t referencing old table before new table after execute function sums(); update t set n = 7; table log;
+create or replace function sums() returns trigger language plpgsql as $$ begin
+  execute 'create temp table copied as table before'\;
+  execute 'insert into log (what) select $1 || max(a::text) || (select sum(n) from copied) from after a where n = $2' using tg_op, 7\;
+  drop table copied\; return null\; end $$;
+update t set n = 7; table log; select max(r::text) from unnest(array(select t from t)) r;
 -- Constraint triggers and deferrable keys
 create function small() returns trigger language plpgsql as $$ begin assert (select sum(n) from t) < 10\; return null\; end $$;
 create constraint trigger f after insert on t initially deferred for each row execute function small();

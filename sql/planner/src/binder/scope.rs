@@ -146,9 +146,14 @@ pub(super) struct Level {
 impl Level {
     /// Whether a column comes from this query's `FROM` clause.
     pub(super) fn provides(&self, id: ColumnId) -> bool {
+        let is_whole_row = |relation: &Relation| match &relation.kind {
+            RelationKind::Function(row) => row.as_column() == Some(id),
+            _ => false,
+        };
         let mut items = self.relations().flat_map(|relation| &relation.columns);
         items.any(|item| item.expr.typed_columns().any(|(column, _)| column == id))
             || self.relations().any(|relation| relation.key == Some(id))
+            || self.relations().any(is_whole_row)
     }
 
     pub(super) fn relations(&self) -> impl Iterator<Item = &Relation> {

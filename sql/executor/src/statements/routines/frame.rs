@@ -134,6 +134,19 @@ impl Frame {
         self.variables[position].is_table = true;
     }
 
+    /// What a statement of `EXECUTE` sees if there are transition tables: those, and the values of
+    /// `USING`.
+    pub(super) fn for_dynamic(&self, context: &Context, values: &[(Datum, Type)]) -> Option<Self> {
+        let mut tables = self.variables.iter().filter(|own| own.is_table).peekable();
+        tables.peek()?;
+        let mut frame = Self::new(context, "", Language::Sql);
+        frame.variables.extend(tables.cloned());
+        for ((value, ty), number) in values.iter().zip(1..) {
+            frame.declare(&format!("${number}"), *ty, value.clone());
+        }
+        Some(frame)
+    }
+
     pub(super) fn set_found(&mut self, found: bool) {
         self.variables[0].value = Datum::from(found).into();
     }
@@ -292,6 +305,10 @@ pub(super) fn convert(
 }
 
 impl Bindings {
+    pub(super) fn constants(frame: Frame) -> Arc<dyn Variables + Send + Sync> {
+        Arc::new(Self { frame, used: None })
+    }
+
     fn reference(&self, position: usize) -> Expr {
         let variable = &self.frame.variables[position];
         let Some(mut used) = self.used.as_ref().map(lock) else {

@@ -91,8 +91,12 @@ impl Interpreter<'_> {
         values: Values,
     ) -> Result<(Arc<Plan>, Vec<Datum>)> {
         if let Some(values) = values {
+            let frame = self.frame.for_dynamic(&self.context, values);
             let plan = Plan::new(
-                scope.clone(),
+                Scope {
+                    bindings: frame.map(Bindings::constants),
+                    ..scope.clone()
+                },
                 planned(sql)?,
                 &values.iter().map(|(_, ty)| Some(*ty)).collect::<Vec<_>>(),
             )?;
@@ -386,12 +390,11 @@ impl Interpreter<'_> {
             Statement::Empty => Outcome::Empty,
             Statement::Utility(utility) => run_utility(scope, utility).await?,
             Statement::Ddl(statement, command) => {
-                scope.bindings = values.is_none().then(|| {
-                    Arc::new(Bindings {
-                        frame: self.frame.clone(),
-                        used: None,
-                    }) as _
-                });
+                let frame = match values {
+                    Some(values) => self.frame.for_dynamic(&self.context, values),
+                    None => Some(self.frame.clone()),
+                };
+                scope.bindings = frame.map(Bindings::constants);
                 Outcome::Done(Tag {
                     command,
                     rows: ddl::execute(scope, statement, command).await?,
