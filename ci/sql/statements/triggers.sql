@@ -20,6 +20,11 @@ create or replace function sums() returns trigger language plpgsql as $$ begin
   execute 'insert into log (what) select $1 || max(a::text) || (select sum(n) from copied) from after a where n = $2' using tg_op, 7\;
   drop table copied\; return null\; end $$;
 update t set n = 7; table log; select max(r::text) from unnest(array(select t from t)) r;
+create table pair (n int); create function added() returns trigger language plpgsql as $$ declare a int := 10\; b int := 20\; begin
+  insert into log (what) select sum(n) + b from after\; return null\; end $$;
+create trigger i after insert on pair referencing new table after execute function added();
+create trigger u after update on pair referencing old table before new table after execute function added();
+insert into pair values (1); update pair set n = 2; table log;
 -- Constraint triggers and deferrable keys
 create function small() returns trigger language plpgsql as $$ begin assert (select sum(n) from t) < 10\; return null\; end $$;
 create constraint trigger f after insert on t initially deferred for each row execute function small();

@@ -40,6 +40,8 @@ pub(super) struct Frame {
     /// See [`Variables::hides_columns`].
     pub(super) hides_columns: Option<bool>,
     pub(super) language: Language,
+    /// The names of its transition tables.
+    pub(super) tables: Vec<String>,
     /// Set for a trigger whose transition tables have spilled.
     pub(super) trigger_call: Option<Arc<TriggerCall>>,
     /// Keeps the types that `record` variables get.
@@ -61,6 +63,7 @@ impl Frame {
             outputs: Vec::new(),
             hides_columns: (language == Language::Sql).then_some(false),
             language,
+            tables: Vec::new(),
             trigger_call: None,
             types: context.types().clone(),
         };
@@ -132,13 +135,16 @@ impl Frame {
     pub(super) fn declare_table(&mut self, name: &str, ty: Type, rows: Datum) {
         let position = self.declare(name, ty, rows);
         self.variables[position].is_table = true;
+        self.tables.push(name.to_owned());
     }
 
     /// What a statement of `EXECUTE` sees if there are transition tables: those, and the values of
     /// `USING`.
     pub(super) fn for_dynamic(&self, context: &Context, values: &[(Datum, Type)]) -> Option<Self> {
-        let mut tables = self.variables.iter().filter(|own| own.is_table).peekable();
-        tables.peek()?;
+        if self.tables.is_empty() {
+            return None;
+        }
+        let tables = self.variables.iter().filter(|own| own.is_table);
         let mut frame = Self::new(context, "", Language::Sql);
         frame.variables.extend(tables.cloned());
         for ((value, ty), number) in values.iter().zip(1..) {

@@ -31,6 +31,9 @@ pub(super) struct CachedPlan {
     pub(super) plan: Arc<Plan>,
     /// For each parameter, the position and type of its variable.
     pub(super) variables: Vec<(usize, Type)>,
+    /// The transition tables of the trigger for which it was made. With others, the variables have
+    /// other positions.
+    pub(super) tables: Vec<String>,
     /// Set if the plan is one value that needs neither a table nor I/O.
     pub(super) expression: Option<Expression>,
 }

@@ -128,9 +128,9 @@ impl Interpreter<'_> {
                 .get(*position)
                 .is_some_and(|own| (own.ty, own.ty.version()) == (*ty, ty.version()))
         };
-        let position = plans
-            .iter()
-            .position(|cached| cached.variables.iter().all(is_same));
+        let position = plans.iter().position(|cached| {
+            cached.tables == self.frame.tables && cached.variables.iter().all(is_same)
+        });
         if position.is_none() {
             let bindings = Arc::new(Bindings {
                 frame: self.frame.clone(),
@@ -150,6 +150,7 @@ impl Interpreter<'_> {
             let cached = CachedPlan {
                 plan,
                 variables,
+                tables: self.frame.tables.clone(),
                 expression,
             };
             plans.insert(0, Arc::new(cached));
