@@ -54,7 +54,7 @@ impl internal::QueryEngine for EngineAdapter {
         context: &Arc<internal::Context>,
     ) -> Result<internal::RowStream> {
         // A program's engine finds the results of `WITH` queries in the cache of subqueries.
-        for (subquery, store) in context.shared_results.take_all() {
+        for (subquery, store) in context.shared_results.export() {
             let rows = internal::Rows::Stream(store.read())
                 .collect(context)
                 .await?;

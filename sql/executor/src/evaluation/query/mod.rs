@@ -4,11 +4,11 @@
 pub(crate) mod access;
 pub(crate) mod engine;
 pub(crate) mod lookup;
+pub(crate) mod materialized;
 pub(crate) mod nearest;
 pub(crate) mod on_demand;
 pub(crate) mod scan;
 pub(crate) mod select;
-pub(crate) mod shared;
 pub(crate) mod stored_rows;
 pub(crate) mod table_scan;
 

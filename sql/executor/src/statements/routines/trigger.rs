@@ -111,7 +111,7 @@ pub(crate) fn fire(context: &Context, call: &TriggerCall) -> Result<Datum> {
             if let Some(array) = lock(rows)[position].as_array(ty) {
                 frame.declare_table(name, ty.array()?, array);
             } else {
-                // The variable's type tells the binder, and keeps the two kinds of plan apart.
+                // The binder and the cache of plans recognize this case by the type.
                 frame.declare_table(name, ty, Datum::Null);
                 frame.trigger_call = Some(Arc::new(call.clone()));
             }

@@ -195,7 +195,7 @@ impl Pages {
                     break header_bytes.saturating_add(header.number(COMPRESSED_SIZE)?);
                 }
                 Err(error) if self.buffer.len() >= header_bytes_max => return Err(error),
-                // Only reading a header tells its length.
+                // A header's length is not stored.
                 Err(_) => self.fill_buffer(2 * self.buffer.len())?,
             }
         };

@@ -17,18 +17,28 @@ use crate::foundation::{RowStream, lock};
 #[derive(Default)]
 pub(crate) struct SharedResults(Mutex<BTreeMap<usize, SharedResult>>);
 
-/// Holding the subquery keeps its address from being reused.
-type SharedResult = (Arc<Subquery>, Arc<RowStore>);
+struct SharedResult {
+    /// Keeps its address from being reused.
+    subquery: Arc<Subquery>,
+    rows: Arc<RowStore>,
+    is_exported: bool,
+}
 
 impl SharedResults {
     fn get(&self, subquery: &Arc<Subquery>) -> Option<Arc<RowStore>> {
         let results = lock(&self.0);
-        let (_, rows) = results.get(&Arc::as_ptr(subquery).addr())?;
-        Some(rows.clone())
+        let result = results.get(&Arc::as_ptr(subquery).addr())?;
+        Some(result.rows.clone())
     }
 
-    pub(crate) fn take_all(&self) -> Vec<SharedResult> {
-        std::mem::take(&mut *lock(&self.0)).into_values().collect()
+    /// The results that no earlier call has returned.
+    pub(crate) fn export(&self) -> Vec<(Arc<Subquery>, Arc<RowStore>)> {
+        let mut exported = Vec::new();
+        for result in lock(&self.0).values_mut().filter(|own| !own.is_exported) {
+            result.is_exported = true;
+            exported.push((result.subquery.clone(), result.rows.clone()));
+        }
+        exported
     }
 }
 
@@ -80,10 +90,14 @@ impl Context {
         let mut store = RowStore::new(self);
         store.append(rows, self).await?;
         let mut results = lock(&self.shared_results.0);
-        let (_, first) = results
+        let first = results
             .entry(Arc::as_ptr(subquery).addr())
-            .or_insert_with(|| (subquery.clone(), Arc::new(store)));
-        Ok(first.clone())
+            .or_insert_with(|| SharedResult {
+                subquery: subquery.clone(),
+                rows: Arc::new(store),
+                is_exported: false,
+            });
+        Ok(first.rows.clone())
     }
 
     /// The tables of the running trigger, and the position of the one with this name.
