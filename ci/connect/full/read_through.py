@@ -83,11 +83,9 @@ def moving_partitions(source: Source) -> None:
         moves = iter([cluster.rebalance])
         run_model(sink, cluster.live(), lambda: crash(RNG.choice(leaders())), lambda: next(moves, lambda: None)(), groups=2)
         assert all(cluster.partitions_of(name) for name in cluster.groups)
-        for leader in leaders():
-            assert rows(source)
-            report = call(leader, "NAMESPACE", "ERASE", 0, "k:")
-            assert report[report.index(b"complete") + 1] == 1, report
-        assert not rows(source)
+        assert rows(source)
+        report = call(leaders()[0], "NAMESPACE", "ERASE", 0, "k:")
+        assert report[report.index(b"complete") + 1] == 1 and not rows(source), report
 
 
 if __name__ == "__main__":
