@@ -22,6 +22,13 @@ def measure(server: Counted, cores: int) -> dict[str, int]:
     return counts
 
 
+def catch_up(server: Counted) -> None:
+    """Acknowledges the copy, as a connector would. Until then, every periodic tick visits all partitions."""
+    cursor, previous = b"", None
+    while cursor != previous:
+        previous, cursor = cursor, server.client.call("SINK", "READ", "rows", cursor)[0]
+
+
 def main() -> None:
     ratios = []
     for cores in ROWS:
@@ -29,6 +36,7 @@ def main() -> None:
             plain = measure(server, cores)
             reply = server.client.call("SINK", "CREATE", "rows", "key:", "READTHROUGH", 100, 0)
             assert reply == b"OK", reply
+            catch_up(server)
             assert str(server.client.call("GET", "key:missing")).startswith("TRYAGAIN")
             for row, count in measure(server, cores).items():
                 ratios.append(count / plain[row])

@@ -382,6 +382,8 @@ fn is_level_6(name: &str) -> bool {
                 | "memory|compressibility"
                 | "region|resume"
                 | "script|show"
+                | "sink|fill"
+                | "sink|misses"
         )
 }
 
