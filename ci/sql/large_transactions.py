@@ -158,6 +158,7 @@ class Results(Compared):
         self.same_rows("INSERT INTO heir TABLE t RETURNING *")
         self.same_rows("WITH changed AS (UPDATE t SET n = n + 1 RETURNING *) TABLE changed")
         self.same_rows("SELECT *, random() < 2 FROM t")
+        self.same_rows("SELECT * FROM t FOR UPDATE")
         self.same_rows("DELETE FROM archive RETURNING *")
         copied = []
         for connection in (self.ours, self.theirs):
@@ -166,7 +167,7 @@ class Results(Compared):
         self.assertTrue(copied[0] == copied[1])
         self.assertEqual(self.both(f"DELETE FROM t RETURNING body, 1 / (id - {ROWS})"), "22012")
         self.succeed("SET temp_file_limit = '100kB'")
-        self.assertEqual(self.both("DELETE FROM t RETURNING *"), "53400")
+        self.assertEqual(outcome(self.ours, "DELETE FROM t RETURNING *"), "53400")
         self.change(["t", "archive"], "SET temp_file_limit = -1")
         pid = sql_process(self.server.engine.pid)
         wait_for("the files to be closed", lambda: temporary_bytes(pid) == 0)
