@@ -196,7 +196,10 @@ class ActiveActive(unittest.TestCase):
         self.tool(eu, "unlink", "us")
         eu.call("REGION", "NOCOUNTERS")
         eu.call("FLUSHALL")
-        wait_for("the cause", lambda: "it has no link to us" in self.tool(us, "status").stdout)
+        wait_for("the cause", lambda: "it has no link to us" in str(links(us)[0]["error"]))
+        for command in (["status"], ["doctor"], ["region", "status"]):
+            result = us.cli(*command, node=us.live()[0])
+            self.assertEqual((result.returncode, "down" in result.stdout), (1, True), result)
         wait_for("the index to be freed", lambda: eu.call("NAMESPACE", "LIST") == [])
         self.assertEqual(us.call("DBSIZE"), len(before) + 2)
 

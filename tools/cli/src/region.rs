@@ -2,6 +2,7 @@
 
 use crate::cluster::{cell, items, table};
 use crate::coordination::failover::FailoverLink;
+use crate::health::Problem;
 use crate::link::WaitPolicy;
 use crate::{EXIT_FAILED, Output, ToolError, ended, reply};
 use clap::{Args, Subcommand};
@@ -19,7 +20,7 @@ const EXAMPLES: &str = "Examples:
   corewheel region unlink us-east --namespace sessions
 
 Connect to any node, and run `link` in both clusters. They need the same peer secret or peer CA.
-Exit status: 0 success, 1 refused, expelled or suspended, 2 usage error, 6 connection failed.";
+Exit status: 0 success, 1 refused or a link does not work, 2 usage error, 6 connection failed.";
 
 /// Link a namespace with clusters in other regions, so that all of them accept writes.
 #[derive(Args)]
@@ -282,15 +283,30 @@ fn status(common: &Common, output: Output) -> Result<u8, ToolError> {
         ),
         Output::Json => println!("{report:#}"),
     }
-    let mut links = items(&report)
-        .iter()
-        .flat_map(|namespace| items(&namespace["links"]));
-    let is_expelled = links.any(|link| link["state"] == "expelled");
-    Ok(if is_expelled || is_suspended(&report) {
-        EXIT_FAILED
-    } else {
-        0
-    })
+    let is_healthy = link_problems(&report).is_empty() && !is_suspended(&report);
+    Ok(if is_healthy { 0 } else { EXIT_FAILED })
+}
+
+/// The links in a reply to `REGION STATUS` that exchange no changes.
+pub(crate) fn link_problems(report: &Value) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    for namespace in items(report) {
+        for link in items(&namespace["links"]) {
+            let state = cell(&link["state"]);
+            if matches!(&*state, "down" | "expelled" | "suspended") {
+                let what = format!(
+                    "the link of namespace {} to region {} is {state}",
+                    cell(&namespace["namespace"]),
+                    cell(&link["region"])
+                );
+                problems.push(Problem {
+                    what: reply::harmless(&what),
+                    fix: "`corewheel region status` shows the cause".into(),
+                });
+            }
+        }
+    }
+    problems
 }
 
 fn describe(namespace: &Value) -> String {

@@ -6,6 +6,7 @@ use crate::health::{Problem, problems};
 use crate::histogram::Histogram;
 use crate::info::Info;
 use crate::link::{Link, WaitPolicy};
+use crate::region::link_problems;
 use crate::{EXIT_FAILED, Output, ToolError, ended, reply, use_color};
 use clap::Args;
 use client::target::TargetOptions;
@@ -137,17 +138,31 @@ fn execute(options: &StatusOptions) -> Result<u8, ToolError> {
     let info = Info::parse(&reply::text(&link.ask("INFO everything")?).unwrap_or_default());
     // Optional: Redis added it in 7.0, and the user may lack permission.
     let latency = link.ask("LATENCY HISTOGRAM").ok();
-    let status = Status::read(
+    let mut status = Status::read(
         &info,
         latency.as_ref().and_then(latency_of),
         link.endpoint().to_string(),
     );
+    // Only leaders know the state of links, so it is not in `INFO`. The request is the last one,
+    // because it times out while a group has no leader.
+    if status.replica_set.is_some()
+        && let Some(report) = region_status(&mut link)
+    {
+        status.problems.extend(link_problems(&report));
+        status.healthy = status.problems.is_empty();
+    }
     let text = match options.output {
         Output::Text => status.text(use_color()),
         Output::Json => serde_json::to_string_pretty(&status).expect("plain fields") + "\n",
     };
     print!("{text}");
     Ok(if status.healthy { 0 } else { EXIT_FAILED })
+}
+
+/// `None` if the user lacks the permission, or the server cannot answer.
+fn region_status(link: &mut Link) -> Option<serde_json::Value> {
+    let text = reply::text(&link.ask("REGION STATUS ALL").ok()?)?;
+    serde_json::from_str(&text).ok()
 }
 
 fn latency_of(reply: &wire::Value) -> Option<Latency> {

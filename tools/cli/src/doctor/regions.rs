@@ -53,8 +53,8 @@ fn link(namespace: &Value, link: &Value) -> Option<Finding> {
     ));
     let (verdict, reason) = match &*state {
         "down" => (
-            Verdict::Advice,
-            "Changes wait in memory until the link is up or the region is expelled.",
+            Verdict::Bad,
+            "The regions diverge until the link is up, and one is expelled if that takes too long.",
         ),
         "expelled" | "suspended" => (Verdict::Bad, "The regions no longer exchange changes."),
         _ => return good(CHECK, measured),
@@ -211,7 +211,7 @@ mod tests {
             )
         };
         let broken = [
-            (Verdict::Advice, "link of namespace 0 to us: down".into()),
+            (Verdict::Bad, "link of namespace 0 to us: down".into()),
             (Verdict::Bad, "link of namespace 0 to us: expelled".into()),
         ];
         assert_eq!(
