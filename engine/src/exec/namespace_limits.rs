@@ -178,10 +178,10 @@ impl Executor {
             _ => {}
         }
         let target = other_db(command, args).unwrap_or(db);
+        // Finding the keys allocates, and a namespace without a quota does not need them.
+        let keys = std::iter::once_with(|| created_keys(command, args, db)).flatten();
         self.memory_share_error(target, written_bytes(command, args))
-            .or_else(|| {
-                self.key_limit_error(target, created_keys(command, args, db).into_iter(), now)
-            })
+            .or_else(|| self.key_limit_error(target, keys, now))
     }
 
     /// Checks all commands of a transaction up front, for the keys that are `mine`, because none is
