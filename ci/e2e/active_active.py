@@ -50,9 +50,38 @@ def contents(cluster):
     for group in cluster.groups.values():
         with group.leader().client() as client:
             keys = client.call("KEYS", "*")
-            replies = client.pipeline_raw([[command, key] for key in keys for command in ("DUMP", "PEXPIRETIME")])
-        found.update(zip(keys, zip(replies[::2], replies[1::2], strict=True), strict=True))
+            found.update({key: (value(client, key), client.call("PEXPIRETIME", key)) for key in keys})
     return found
+
+
+def value(client, key):
+    """The regions may store the same elements in different orders."""
+    kind = client.call("TYPE", key)
+    if kind == b"set":
+        return frozenset(client.call("SMEMBERS", key))
+    if kind == b"hash":
+        items = client.call("HGETALL", key)
+        fields = zip(items[::2], items[1::2], strict=True)
+        return frozenset((name, text, str(client.call("HPEXPIRETIME", key, "FIELDS", 1, name))) for name, text in fields)
+    return client.call("DUMP", key)
+
+
+def run(cluster, lines):
+    for line in lines.split("; "):
+        cluster.call(*line.split())
+
+
+def write_unsent_parts(eu, us):
+    """Leaves both regions stopped, each with changes that the other lacks, in its snapshot and in its log."""
+    run(eu, "SET session old EX 9000000000; SET logout old; HSET hash a 1 b 2 n 5; SADD set a b; ZADD board 1 a; ZINCRBY board 1 a")
+    converge(eu, us)
+    us.live()[0].kill()
+    run(eu, "SET session new; DEL logout; HINCRBY hash n 1; SAVE; HDEL hash a; SREM set a; ZINCRBY board 10 a; SADD created eu")
+    eu.live()[0].kill()
+    us.first.nodes[0].start()
+    run(us, "PEXPIREAT session 9000000000000; EXPIRE logout 999; HINCRBY hash n 10; SAVE; HSET hash c 3; SADD set c")
+    run(us, "ZINCRBY board 100 a; SADD created us")
+    us.live()[0].kill()
 
 
 def converge(*clusters):
@@ -160,14 +189,21 @@ class ActiveActive(unittest.TestCase):
         us.first.verify()
 
     def test_every_kind_of_write_arrives_or_is_refused(self):
+        self.check_every_kind_of_write("elements")
+
+    def test_every_kind_of_write_arrives_as_a_whole_value(self):
+        self.check_every_kind_of_write("values")
+
+    def check_every_kind_of_write(self, strategy):
         eu, us = self.region("eu"), self.region("us", "--notify-keyspace-events", "KA")
-        self.link(eu, us, "--counter", "hits:")
+        self.link(eu, us, "--counter", "hits:", "--strategy", strategy)
         client, listener = (self.enterContext(cluster.live()[0].client()) for cluster in (eu, us))
         listener.call("SUBSCRIBE", "__keyspace@0__:word")
         near, far = key_in(1), key_in(254)
         script = f"redis.call('incr','hits:{near}');redis.call('set',KEYS[1],1);redis.call('set','{far}',2)"
         lines = f"""SET word v EX 999; HSETEX hash EX 999 FIELDS 1 f v; JSON.SET json $ {{"a":[1]}}; JSON.ARRAPPEND json $.a 2
-            PFADD hll a b
+            PFADD hll a b; HSET hash g 1; HEXPIRE hash 999 FIELDS 1 g; HINCRBY hash g 2; HPERSIST hash FIELDS 1 f; GETEX word PERSIST
+            GEOADD geo 13.4 52.5 a; ZADD z -inf low 0.1 tenth 1e300 high; HGETDEL hash FIELDS 1 f; EXPIRE hash 9999
             SETBIT bits 9 1; ZADD z 1 a 2 b; ZPOPMIN z; SADD s{near} 1 2 3; SMOVE s{near} s{far} 1; SUNIONSTORE u s{near} s{far}; SPOP u
             RPUSH l{near} {" ".join(map(str, range(3000)))}; RENAME l{near} l{far}; LMOVE l{far} l{near} LEFT LEFT; COPY word c{far}
             MSET a{near} 1 a{far} 2; MOVE a{far} 1; MULTI; SET m{near} 1; RENAME m{near} m{far}; INCRBY hits:m 5; EXEC
@@ -203,7 +239,7 @@ class ActiveActive(unittest.TestCase):
         wait_for("the index to be freed", lambda: eu.call("NAMESPACE", "LIST") == [])
         self.assertEqual(us.call("DBSIZE"), len(before) + 2)
 
-    def test_a_full_namespace_keeps_unsent_keys_and_spares_another_tenant(self):
+    def test_a_full_cache_invalidates_unsent_keys_and_spares_another_tenant(self):
         eu, us = self.region("eu"), self.region("us")
         eu.call("NAMESPACE", "CREATE", "cache", "DB", 1, "max-memory", "2mb", "eviction", "allkeys-lru")
         us.call("NAMESPACE", "CREATE", "cache", "DB", 2, "max-memory", "1mb", "eviction", "noeviction")
@@ -212,21 +248,24 @@ class ActiveActive(unittest.TestCase):
         here, there = (self.enterContext(cluster.live()[0].client()) for cluster in (eu, us))
         here.call("SELECT", "cache")
         there.call("SELECT", "cache")
-        written, numbers = [], itertools.count()
+        here.call("SET", "outdated", "old")
+        wait_idle(eu, us)
+        numbers = itertools.count()
 
         def fill():
             keys = list(itertools.islice(numbers, 300))
-            replies = here.pipeline_raw([["SET", key, "x" * 2000] for key in keys])
-            written.extend(key for key, reply in zip(keys, replies, strict=True) if reply == b"+OK\r\n")
-            return replies[-1].startswith(b"-OOM") and "cannot evict" in str(links(eu)[0]["error"])
+            self.assertEqual(set(here.pipeline_raw([["SET", key, "x" * 2000] for key in keys])), {b"+OK\r\n"})
+            return keys
 
-        wait_for("both regions to be full", fill)
+        wait_for("the other region to be full", lambda: fill() and "cannot evict" in str(links(eu)[0]["error"]))
+        here.call("SET", "outdated", "new")
+        wait_for("the eviction of an unsent key", lambda: fill() and not here.call("EXISTS", "outdated"))
         self.assertEqual([cluster.call("SET", "other", "tenant") for cluster in (eu, us)], [b"OK"] * 2)
         us.call("NAMESPACE", "CONFIG", "cache", "max-memory", 0)
-        wait_for("every acknowledged key", lambda: there.call("EXISTS", *written) == len(written))
         wait_idle(eu, us)
-        self.assertFalse(fill())
-        evicted = next(key for key in written if not here.call("EXISTS", key))
+        self.assertIn(there.call("GET", "outdated"), [None, b"new"])
+        self.assertEqual([key for key in here.call("KEYS", "*") if not there.call("EXISTS", key)], [])
+        evicted = next(key for key in there.call("KEYS", "*") if not here.call("EXISTS", key))
         self.assertEqual(here.call("DEL", evicted), 0)
         wait_for("the delete", lambda: not there.call("EXISTS", evicted))
 
@@ -241,7 +280,7 @@ class ActiveActive(unittest.TestCase):
             relay.is_open.clear()
         for node in (*eu.live(), *us.live()):
             with node.client() as client:
-                self.assertIn(b"max-keys", client.pipeline_raw([["SET", f"{node.port}:{key}", 1] for key in range(4000)])[-1])
+                self.assertEqual(set(client.pipeline_raw([["SET", f"{node.port}:{key}", 1] for key in range(4000)])), {b"+OK\r\n"})
         wait_for("the backlogs", lambda: links(eu)[0]["pending"] and links(us)[0]["pending"])
         for relay in relays.values():
             relay.is_open.set()
@@ -284,7 +323,7 @@ class ActiveActive(unittest.TestCase):
             for node in nodes:
                 node.start()
 
-        self.link(eu, us, "--counter", "hits:")
+        self.link(eu, us, "--counter", "hits:", "--strategy", "values")
         eu.call("INCR", key)
         converge(eu, us)
         restart(lambda node: take_snapshot(node.dir, snapshots / str(node.port)))
@@ -308,6 +347,7 @@ class ActiveActive(unittest.TestCase):
         for policy, warns in (("allkeys-lru", True), ("noeviction", False)):
             eu.call("NAMESPACE", "CONFIG", 0, "eviction", policy)
             linked = self.tool(eu, "link", peer.peer_address, "--counter", "hits:")
+            self.assertEqual(status(eu)[0]["strategy"], "values")
             self.assertEqual("this namespace evicts" in linked.stderr, warns)
         eu.call("INCR", key)
         converge(eu, us)
@@ -319,12 +359,59 @@ class ActiveActive(unittest.TestCase):
         eu, us = (self.region(name, data=root / name) for name in ("eu", "us"))
         self.link(eu, us)
         converge(eu, us)
+        self.assertEqual(status(eu)[0]["strategy"], "values")
+        self.assertIn("feature level 6", self.tool(eu, "link", us.live()[0].peer_address, "--strategy", "elements", code=1).stderr)
         self.assertEqual(us.call("MGET", "key:1", "key:2", "key:3", "hits:a"), [None, b"wins", b"old", b"1111"])
         entries = eu.call("SINK", "READ", "archive", (root / "cursor").read_bytes())[-1]
         self.assertEqual(sorted(entries), [[b"key:1"], [b"key:2", b"string", 0, 0, b"wins"]])
         for prefix, sinks in (("key:2", 1), ("other:", 0)):
             report = eu.call("NAMESPACE", "ERASE", 0, prefix)
             self.assertEqual(report[report.index(b"skipped-stores") + 1], sinks)
+
+    def test_stored_parts_merge(self):
+        root = Path(self.enterContext(tempfile.TemporaryDirectory()))
+        subprocess.run(["tar", "-C", root, "-xf", Path(__file__).parents[1] / "fixtures/formats/v6-elements.tar.xz"], check=True)
+        eu, us = (self.region(name, data=root / name) for name in ("eu", "us"))
+        for cluster in (eu, us):
+            self.tool(cluster, "resume", "--nothing-lost")
+        self.link(eu, us)
+        self.check_merged_parts(eu, us)
+        self.assertIn("unlink all regions first", self.tool(eu, "link", us.live()[0].peer_address, "--strategy", "values", code=1).stderr)
+
+    def test_parts_merge_after_crashes_and_their_effects_replay(self):
+        eu, us = self.region("eu"), self.region("us")
+        self.link(eu, us)
+        write_unsent_parts(eu, us)
+        for _ in range(2):
+            for cluster in (eu, us):
+                cluster.first.nodes[0].start()
+            self.check_merged_parts(eu, us)
+            for cluster in (eu, us):
+                cluster.live()[0].kill()
+
+    def check_merged_parts(self, eu, us):
+        wait_idle(eu, us)
+        converge(eu, us)
+        self.assertEqual((us.call("MGET", "session", "logout"), us.call("PEXPIRETIME", "session")), ([b"new", None], 9 * 10**12))
+        self.assertEqual(us.call("HMGET", "hash", "a", "b", "c", "n"), [None, b"2", b"3", b"16"])
+        self.assertEqual(us.call("ZSCORE", "board", "a"), b"112")
+        self.assertEqual([sorted(us.call("SMEMBERS", key)) for key in ("set", "created")], [[b"b", b"c"], [b"eu", b"us"]])
+
+    def test_a_large_sorted_set_sends_only_the_member(self):
+        eu, us = self.region("eu"), self.region("us")
+        self.link(eu, us)
+        for first in range(0, 40_000, 5000):
+            eu.call("ZADD", "board", *(word for number in range(first, first + 5000) for word in (number, f"player:{number}")))
+        wait_for("all members", lambda: us.call("ZCARD", "board") == 40_000)
+        wait_idle(eu, us)
+
+        def increment_bytes():
+            before, score = links(eu)[0], eu.call("ZINCRBY", "board", 1, "player:77")
+            wait_for("the increment", lambda: us.call("ZSCORE", "board", "player:77") == score)
+            return links(eu)[0]["sent_bytes"] - before["sent_bytes"]
+
+        # The link also repeats its positions every two seconds.
+        self.assertIn(min(increment_bytes() for _ in range(5)), range(1, 300))
 
     def test_a_stored_ceiling_still_reveals_the_rollback(self):
         root = Path(self.enterContext(tempfile.TemporaryDirectory()))

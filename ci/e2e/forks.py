@@ -97,7 +97,7 @@ class Forks(unittest.TestCase):
 
         eu.nodes[0].kill()
         link(us, restored)
-        wait_for("a refusal", lambda: "its link is suspended" in region_tool(us, "status"))
+        wait_for("a refusal", lambda: b"its link is suspended" in us.call("REGION", "STATUS"))
         for line in ("REGION UNLINK us", "REGION NOCOUNTERS", "FLUSHDB"):
             restored.call(*line.split())
         link(restored, us)

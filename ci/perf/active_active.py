@@ -95,7 +95,10 @@ def main() -> None:
     parser.add_argument("binary")
     parser.add_argument("--rate", type=int, default=1000, help="SETs per second while the lag is measured")
     parser.add_argument("--seconds", type=float, default=10)
+    parser.add_argument("--strategy", choices=["elements", "values"], default="elements")
     args = parser.parse_args()
+    # Release 0.2.0 lacks the option.
+    strategy = [] if args.strategy == "values" else ["STRATEGY", args.strategy]
     with valkey(CPUS[0]) as primary, valkey(CPUS[-1]) as replica, contextlib.closing(Relay(primary, ROUND_TRIP_MS, primary.port)) as relay:
         replica.call("REPLICAOF", LOOPBACK, primary.spare_port)
         primary.call("SET", "ready", 1)
@@ -109,8 +112,8 @@ def main() -> None:
             for name, cpu in [("eu", CPUS[0]), ("us", CPUS[-1]), ("plain", CPUS[0])]
         )
         relays = [stack.enter_context(contextlib.closing(Relay(node, ROUND_TRIP_MS))) for node in (eu, us)]
-        eu.call("REGION", "LINK", "us", relays[1].address)
-        us.call("REGION", "LINK", "eu", relays[0].address)
+        eu.call("REGION", "LINK", "us", relays[1].address, *strategy)
+        us.call("REGION", "LINK", "eu", relays[0].address, *strategy)
         wait_idle(eu)
         own = replicate(eu, us, relays, args.rate, args.seconds)
         for name, (median, p99, size) in [("Valkey replica", peer), ("Corewheel link", own)]:

@@ -1,7 +1,7 @@
 //! The changes that `REGION` and `SINK` commands make to a namespace's definition.
 
 use replication::{check_name, check_region, parse_peers};
-use shards::change_index::{Definition, Link, ReadThrough, Sink};
+use shards::change_index::{Definition, Link, ReadThrough, Sink, Strategy};
 use wire::number::parse_u64;
 
 const EXPEL_AFTER_MS: u64 = 24 * 3_600_000;
@@ -31,18 +31,23 @@ pub fn addresses(list: &[u8]) -> Result<Vec<String>, String> {
     Ok(addresses)
 }
 
-/// Adds or updates a link. `args` are `region addresses [EXPEL seconds]`.
+/// Adds or updates a link. `args` are `region addresses [EXPEL seconds] [STRATEGY name]`.
 pub fn link(definition: &mut Definition, own_region: String, args: &[&[u8]]) -> Result<(), String> {
     let region = text(args[0]);
     let addresses = addresses(args[1])?.join(",");
-    let expel_after_ms = match args[2..] {
-        [] => match definition.link(&region) {
-            Some(link) => link.expel_after_ms,
-            None => EXPEL_AFTER_MS,
-        },
-        [option, seconds] if option.eq_ignore_ascii_case(b"expel") => parse_expel_ms(seconds)?,
-        _ => return Err("syntax error".into()),
-    };
+    let known = definition.link(&region);
+    let mut expel_after_ms = known.map_or(EXPEL_AFTER_MS, |link| link.expel_after_ms);
+    for option in args[2..].chunks(2) {
+        match option {
+            [name, seconds] if name.eq_ignore_ascii_case(b"expel") => {
+                expel_after_ms = parse_expel_ms(seconds)?;
+            }
+            [name, strategy] if name.eq_ignore_ascii_case(b"strategy") => {
+                set_strategy(definition, strategy)?;
+            }
+            _ => return Err("syntax error".into()),
+        }
+    }
     check_region(&region)?;
     // Other regions know this one by its name, so that is fixed while it has links.
     if definition.links.is_empty() {
@@ -70,6 +75,23 @@ pub fn link(definition: &mut Definition, own_region: String, args: &[&[u8]]) -> 
             expel_after_ms,
         }),
     }
+    Ok(())
+}
+
+fn set_strategy(definition: &mut Definition, name: &[u8]) -> Result<(), String> {
+    let Some(strategy) = Strategy::named(name) else {
+        return Err(format!(
+            "the strategy is elements or values, not {}",
+            quoted(name)
+        ));
+    };
+    if strategy != definition.strategy && !definition.links.is_empty() {
+        return Err(format!(
+            "the namespace's links have the strategy {}; to change it, unlink all regions first",
+            definition.strategy.name()
+        ));
+    }
+    definition.strategy = strategy;
     Ok(())
 }
 

@@ -23,6 +23,7 @@ use futures_util::future::select;
 use persistence::records::cluster_map::View;
 use replication::{GroupId, Handle, Network};
 use shards::Db;
+use shards::change_index::Strategy;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,6 +38,10 @@ pub trait Node: Send + Sync + 'static {
 
     /// Whether a link or sink predates the last [fork](persistence::timeline).
     fn is_suspended(&self, db: Db, id: u64) -> bool;
+
+    /// The strategy of a namespace that has links. Otherwise the newest that the feature level
+    /// allows.
+    fn strategy(&self, db: Db) -> Strategy;
 
     /// The state of this node's links and sinks.
     fn reports(&self) -> &status::Reports;

@@ -9,13 +9,13 @@
 use replication::{Bytes, Encoding, GroupId, Network};
 use rkyv::{Archive, Deserialize, Serialize};
 use shards::Db;
-use shards::change_index::Peer;
+use shards::change_index::{Peer, Strategy};
 use shards::key::PARTITION_COUNT;
 
 /// The service number of the requests to the cores.
 pub const SERVICE: u8 = 4;
-/// The version of the pages and of the records in them.
-pub(crate) const VERSION: u32 = 1;
+/// The highest version of the pages and of the records in them.
+pub(crate) const VERSION_MAX: u32 = 2;
 /// Routes a request that any core of a group's leader can answer.
 pub(crate) const ANY_PARTITION: u16 = 0;
 
@@ -36,6 +36,8 @@ pub(crate) struct Welcome {
     pub(crate) link: Option<u64>,
     /// The peer addresses of the receiver's group.
     pub(crate) addresses: Vec<String>,
+    /// The name of its [strategy](crate::Node::strategy). Release 0.2.0 sends none.
+    pub(crate) strategy: Option<String>,
 }
 
 /// A [`Peer`] in a request: the database, the ID of this region's link, and the epoch.
@@ -78,6 +80,20 @@ pub(crate) struct Batch {
     pub(crate) is_behind: bool,
     /// Whether a partition withholds its changes until the other region has acknowledged.
     pub(crate) is_unverified: bool,
+}
+
+/// The lowest version that has a strategy's pages, so that an older region can still link.
+pub(crate) fn version_of(strategy: Strategy) -> u32 {
+    match strategy {
+        Strategy::Values => 1,
+        Strategy::Elements => 2,
+    }
+}
+
+impl Welcome {
+    pub(crate) fn strategy(&self) -> &str {
+        self.strategy.as_deref().unwrap_or(Strategy::Values.name())
+    }
 }
 
 pub(crate) fn to_peer((db, link, epoch): PeerIds) -> Peer {

@@ -5,14 +5,14 @@
 //! any error it closes the connection, and the other region resends from the last acknowledgement.
 
 use crate::protocol::{
-    ANY_PARTITION, Hello, Identity, PeerIds, Request, VERSION, Welcome, from_json, to_json,
+    ANY_PARTITION, Hello, Identity, PeerIds, Request, VERSION_MAX, Welcome, from_json, to_json,
 };
 use crate::{Node, race, within};
 use base::slot_map::SlotMap;
 use replication::{GroupId, Network, RegionReader, RegionWriter};
-use shards::PartitionId;
 use shards::change_index::Page;
 use shards::key::PARTITION_COUNT;
+use shards::{Db, PartitionId};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -107,9 +107,9 @@ async fn identify(
     node: &dyn Node,
     hello: &Hello,
 ) -> Result<(u16, Welcome), String> {
-    if hello.version != VERSION {
+    if !(1..=VERSION_MAX).contains(&hello.version) {
         return Err(format!(
-            "it supports version {VERSION} of links, not {}; upgrade the older region",
+            "it supports version {VERSION_MAX} of links, not {}; upgrade the older region",
             hello.version
         ));
     }
@@ -135,6 +135,7 @@ async fn identify(
         region,
         link,
         addresses,
+        strategy: Some(node.strategy(Db(db)).name().into()),
     };
     Ok((db, welcome))
 }

@@ -4,14 +4,14 @@
 //! session on the core, which continues from what the other region has acknowledged.
 
 use crate::protocol::{
-    ANY_PARTITION, Batch, Hello, Identity, Request, VERSION, Welcome, from_json, to_json,
+    ANY_PARTITION, Batch, Hello, Identity, Request, Welcome, from_json, to_json, version_of,
 };
 use crate::status::{LINK_SUSPENDED, Report, ReportId};
 use crate::{Node, race, within};
 use replication::{MEMBERS_MAX, Network, RegionReader, RegionWriter};
 use serde_json::{Value, json};
 use shards::Db;
-use shards::change_index::Link;
+use shards::change_index::{Link, Strategy};
 use std::cell::Cell;
 use std::convert::Infallible;
 use std::time::Duration;
@@ -40,6 +40,7 @@ pub(crate) struct Sender {
     pub(crate) namespace: String,
     pub(crate) own_region: String,
     pub(crate) link: Link,
+    pub(crate) strategy: Strategy,
     pub(crate) is_suspended: bool,
 }
 
@@ -167,7 +168,7 @@ impl Sender {
             .send::<Identity>(network, node.own_group(), ANY_PARTITION)
             .await?;
         let hello = Hello {
-            version: VERSION,
+            version: version_of(self.strategy),
             namespace: self.namespace.clone(),
             link: Some((self.own_region.clone(), self.link.id)),
         };
@@ -175,13 +176,21 @@ impl Sender {
         if welcome.region != self.link.region {
             return Err(format!("this node is in region {}", welcome.region));
         }
-        *learned = welcome.addresses;
+        learned.clone_from(&welcome.addresses);
         let Some(epoch) = welcome.link else {
             return Err(format!(
                 "it has no link to {}; run `corewheel region link` there",
                 self.own_region
             ));
         };
+        if welcome.strategy() != self.strategy.name() {
+            return Err(format!(
+                "it has the strategy {}, and this region {}; unlink one and link it again with \
+                 --strategy",
+                printable(welcome.strategy().as_bytes()),
+                self.strategy.name()
+            ));
+        }
         let is_unverified = Cell::new(true);
         race(
             self.receive_pings(network, node, reader, &is_unverified),
@@ -267,7 +276,7 @@ pub async fn probe(
     namespace: String,
 ) -> Result<Value, String> {
     let hello = Hello {
-        version: VERSION,
+        version: version_of(Strategy::Values),
         namespace,
         link: None,
     };
@@ -282,7 +291,9 @@ pub async fn probe(
     Ok(json!({
         "region": welcome.region,
         "addresses": welcome.addresses,
-        "has_services": has_services
+        "has_services": has_services,
+        "strategy": welcome.strategy(),
+        "own_strategy": node.strategy(db).name(),
     }))
 }
 

@@ -303,6 +303,7 @@ pub fn describe(
     json!({
         "namespace": namespace,
         "region": (!definition.links.is_empty()).then_some(&definition.region),
+        "strategy": (!definition.links.is_empty()).then_some(definition.strategy.name()),
         "counters": Vec::from_iter(counters),
         "links": Vec::from_iter(links),
         "sinks": Vec::from_iter(sinks),

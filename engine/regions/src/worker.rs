@@ -118,6 +118,12 @@ impl Context<'_> {
     pub fn maintain(&mut self) {
         let shard = self.host.shard();
         let backlogs = shard.maintain_changes(self.is_served, self.now_ms);
+        for (db, region) in shard.shed_backlogs(&backlogs, self.is_served, self.now_ms) {
+            tracing::warn!(
+                "namespace {}: the changes for region {region} have displaced the cache",
+                self.host.settings().namespaces.title(db)
+            );
+        }
         self.host.log_changes(self.now_ms);
         let reports = self.node.reports();
         reports.publish(self.core, &backlogs, &self.worker.counts);
@@ -139,6 +145,7 @@ impl Context<'_> {
                     namespace: self.host.settings().namespaces.title(db),
                     own_region: definition.region.clone(),
                     link: link.clone(),
+                    strategy: definition.strategy,
                     is_suspended: self.node.is_suspended(db, link.id),
                 };
                 let id = (db, link.id);

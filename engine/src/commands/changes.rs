@@ -9,7 +9,7 @@ use base::request::Request;
 use netio::Kernel;
 use regions::{Node, edits, status};
 use replication::CallError;
-use shards::change_index::{Definition, ReadThrough, Sink, SinkCursor};
+use shards::change_index::{Definition, ReadThrough, Sink, SinkCursor, Strategy};
 use shards::command::{COMMANDS_BY_NUMBER, errors};
 use shards::stores::{Access, KeyRange};
 use shards::wal::FeatureLevel;
@@ -71,6 +71,13 @@ fn run<K: Kernel>(
         }
         "region|link" => {
             let region = ctx.shared().region();
+            let is_elements = |arg: &&[u8]| Strategy::named(arg) == Some(Strategy::Elements);
+            if args[2..].iter().any(is_elements) {
+                ctx.shared()
+                    .feature_level()
+                    .require(FeatureLevel::V6, "the strategy elements")
+                    .map_err(|error| error.to_string())?;
+            }
             edit(ctx, request, (b"", Access::ReadWrite), |definition| {
                 edits::link(definition, region, &args)
             })

@@ -31,8 +31,10 @@
 //! - An initial copy has no versions. It loses to any change; see [`Partition::version_of_copy`].
 //! - Links may form a cycle, around which a change could travel forever; see
 //!   [`Partition::apply`].
+//! - Under the strategy [`elements`](super::elements), this applies to the writes of whole keys.
 //! - Counters do not conflict, because each region changes its own [share](super::counter).
 
+use super::elements::{Included, ReceivedPart};
 use super::page::{Entry, Value};
 use super::rows::Change;
 use super::version::{Hops, Route, Version};
@@ -62,7 +64,7 @@ enum Resolution {
 
 impl Sender {
     /// Whether it had sent or applied a change when it read the page.
-    fn has_seen(&self, change: &Change) -> bool {
+    pub(super) fn has_seen(&self, change: &Change) -> bool {
         change.route.source == self.source || change.sequence <= self.acknowledged
     }
 }
@@ -97,12 +99,31 @@ impl Partition<'_> {
             source: sender.source,
             hops: earlier_hops.next(),
         };
-        let record = match &entry.value {
-            Value::Counter(shares) => {
+        let included = &entry.included;
+        let record = match (&entry.value, entry.change) {
+            (Value::Counter(shares), _) => {
                 return self.update_counter(keys, &key, Some((shares, route)));
             }
-            Value::Record(record) => Some(*record),
-            Value::Absent => None,
+            (Value::Part(part, sender_key), Some(change)) => {
+                let received = ReceivedPart {
+                    part,
+                    version: change.version,
+                    route,
+                    sender,
+                    sender_key: *sender_key,
+                };
+                return self.merge_part(keys, &key, &received, counts);
+            }
+            (Value::Snapshot(record), Some(change)) => {
+                let arrival = (change.version, route);
+                return self.merge_snapshot(keys, &key, (*record, included), sender, arrival);
+            }
+            (Value::Part(..) | Value::Snapshot(_), None) => unreachable!("a copy has only values"),
+            (Value::Record(record), None) if self.definition.merges_elements() => {
+                return self.merge_copy(keys, &key, (*record, included), sender);
+            }
+            (Value::Record(record), _) => Some(*record),
+            (Value::Absent, _) => None,
         };
         debug_assert!(
             !self.definition.is_counter(key.bytes),
@@ -136,13 +157,14 @@ impl Partition<'_> {
                 known.is_none_or(|known| known.version <= version),
                 "a key with a change never goes back to an older version"
             );
-            self.apply(keys, &key, record, version, route, known.is_some());
+            let value = (record, included);
+            self.apply(keys, &key, value, version, route, known.is_some());
         }
     }
 
     /// Whether this region and the sender each wrote the key without knowing of the other's write.
     /// Writes that either only passes on do not count.
-    fn is_conflict(&self, sender: &Sender, received: Version, known: &Change) -> bool {
+    pub(super) fn is_conflict(&self, sender: &Sender, received: Version, known: &Change) -> bool {
         !sender.has_seen(known)
             && known.version.origin == self.definition.origin
             && received.origin == sender.origin
@@ -150,7 +172,7 @@ impl Partition<'_> {
 
     /// The version with which a copied value is stored and passed on, or `None` if this region's
     /// value stays. The key has no change.
-    fn version_of_copy(
+    pub(super) fn version_of_copy(
         &self,
         keys: &impl Keys,
         sender: &Sender,
@@ -184,20 +206,20 @@ impl Partition<'_> {
         &mut self,
         keys: &mut impl Keys,
         key: &Key<'_>,
-        record: Option<Record<'_>>,
+        value: (Option<Record<'_>>, &Included),
         version: Version,
         route: Route,
         had_change: bool,
     ) {
         if !route.hops.may_be_circular() {
-            self.store(keys, key, record);
+            self.store(keys, key, value, version);
             return self.replace_change(key, Some(version), route);
         }
 
         // A change that is under way when a new link closes a cycle can find its earlier rows
         // removed, and be accepted again in every region. It stops where it has no effect.
         let before = fingerprint(keys, key);
-        self.store(keys, key, record);
+        self.store(keys, key, value, version);
         if had_change || fingerprint(keys, key) != before {
             // Two versions may be following each other around the cycle. Sending this one in all
             // directions makes them meet.
@@ -205,10 +227,21 @@ impl Partition<'_> {
         }
     }
 
-    fn store(&mut self, keys: &mut impl Keys, key: &Key<'_>, record: Option<Record<'_>>) {
+    fn store(
+        &mut self,
+        keys: &mut impl Keys,
+        key: &Key<'_>,
+        (record, included): (Option<Record<'_>>, &Included),
+        version: Version,
+    ) {
+        if self.definition.merges_elements() {
+            return self.store_whole(keys, key, (record, included), version);
+        }
+        // The namespace may have had the other strategy until its last link was removed.
+        self.remove_parts_before(key, None);
         let has_changed = match record {
             Some(record) if !record.is_over(self.now) => {
-                keys.put_record(key, record);
+                keys.put_record(key, record, record.deadline());
                 true
             }
             // A value that has expired on its way still replaces the older one.
@@ -230,6 +263,7 @@ fn fingerprint(keys: &impl Keys, key: &Key<'_>) -> (u64, Option<Option<Deadline>
 
 #[cfg(test)]
 mod tests {
+    use super::super::rows::Reach;
     use super::*;
 
     const A: u64 = 1;
@@ -249,6 +283,7 @@ mod tests {
             sequence: version.time,
             version,
             route: Route::default(),
+            reach: Reach::Whole,
         }
     }
 

@@ -15,6 +15,10 @@ const FORMAT: u64 = 1;
 const FORMAT_WITH_OPTIONS: u64 = 2;
 /// The kind of the option that holds a sink's [`ReadThrough`].
 const READ_THROUGH: u64 = 1;
+/// The kind of the option that selects [`Strategy::Elements`]. It has no consumer and no bytes.
+const ELEMENTS: u64 = 2;
+/// What that strategy adds to the digest of the counters.
+pub(super) const ELEMENTS_DIGEST: u64 = u64::from_be_bytes(*b"elements");
 /// The limit of each of a namespace's lists: links, sinks and counter prefixes.
 const ITEMS_MAX: usize = 16;
 const PREFIX_BYTES_MAX: usize = 256;
@@ -38,6 +42,33 @@ pub struct Definition {
     pub sinks: Vec<Sink>,
     /// Sorted key prefixes.
     pub counters: Vec<Vec<u8>>,
+    /// Of all links. It outlasts them, so that linking again keeps it.
+    pub strategy: Strategy,
+}
+
+/// How the concurrent writes of a key merge.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Strategy {
+    /// Each write sends the whole value, and the [last one wins](super::conflict).
+    #[default]
+    Values,
+    /// Expiry times and [elements](super::elements) merge by themselves. From feature level 6.
+    Elements,
+}
+
+impl Strategy {
+    pub fn name(self) -> &'static str {
+        match self {
+            Strategy::Values => "values",
+            Strategy::Elements => "elements",
+        }
+    }
+
+    pub fn named(name: &[u8]) -> Option<Strategy> {
+        [Strategy::Values, Strategy::Elements]
+            .into_iter()
+            .find(|strategy| name.eq_ignore_ascii_case(strategy.name().as_bytes()))
+    }
 }
 
 /// Another region, which exchanges changes with this one.
@@ -85,6 +116,10 @@ impl Definition {
     /// Whether only commands that can merge are allowed.
     pub(crate) fn merges(&self) -> bool {
         !self.links.is_empty() || !self.counters.is_empty()
+    }
+
+    pub(crate) fn merges_elements(&self) -> bool {
+        self.strategy == Strategy::Elements && !self.links.is_empty()
     }
 
     pub fn link(&self, region: &str) -> Option<&Link> {
@@ -156,11 +191,15 @@ impl Definition {
         key.len() <= KEY_BYTES_MAX && self.covers(key)
     }
 
-    /// Equal in regions that declare the same counters.
+    /// Equal in regions that have the same counters and strategy.
     pub(super) fn counters_digest(&self) -> u64 {
+        let strategy = match self.strategy {
+            Strategy::Values => 0,
+            Strategy::Elements => ELEMENTS_DIGEST,
+        };
         self.counters
             .iter()
-            .fold(0, |digest, prefix| digest ^ seahash::hash(prefix))
+            .fold(strategy, |digest, prefix| digest ^ seahash::hash(prefix))
     }
 
     /// The next version, with the changes that `edit` makes.
@@ -259,6 +298,9 @@ impl Definition {
                 options.push((READ_THROUGH, sink.id, bytes));
             }
         }
+        if self.strategy == Strategy::Elements {
+            options.push((ELEMENTS, 0, Vec::new()));
+        }
         options
     }
 
@@ -275,6 +317,7 @@ impl Definition {
                     absent_ms,
                 });
             }
+            ELEMENTS => self.strategy = Strategy::Elements,
             _ => return None,
         }
         bytes.is_empty().then_some(())
@@ -314,6 +357,7 @@ impl Definition {
             links,
             sinks,
             counters,
+            strategy: Strategy::Values,
         };
         if format == FORMAT_WITH_OPTIONS {
             let [count] = take_numbers(input)?;

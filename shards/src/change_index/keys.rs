@@ -1,5 +1,6 @@
 //! What the index needs from the data of the partition that it has open.
 
+use super::{Content, Element};
 use crate::key::Key;
 use crate::storage::record::{Deadline, Record};
 use std::borrow::Cow;
@@ -32,8 +33,17 @@ pub(crate) trait Keys {
     /// end.
     fn scan_bucket(&self, cursor: u32, visit: &mut dyn FnMut(&[u8])) -> Option<u32>;
 
-    /// Stores the value and the expiry time of a validated record.
-    fn put_record(&mut self, key: &Key<'_>, record: Record<'_>);
+    /// `None` if the key is missing, has another type or lacks the element.
+    fn element(&self, key: &Key<'_>, element: &Element) -> Option<Content>;
+
+    /// Sets or removes an element of a key that is missing or has its type. Returns whether that
+    /// was a write.
+    fn put_element(&mut self, key: &Key<'_>, element: &Element, content: Option<&Content>) -> bool;
+
+    fn set_deadline(&mut self, key: &Key<'_>, deadline: Option<Deadline>);
+
+    /// Stores the value of a validated record.
+    fn put_record(&mut self, key: &Key<'_>, record: Record<'_>, deadline: Option<Deadline>);
 
     fn put_string(&mut self, key: &Key<'_>, value: &[u8], deadline: Option<Deadline>);
 

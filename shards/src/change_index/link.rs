@@ -66,6 +66,15 @@ impl Partition<'_> {
         }
     }
 
+    /// Expels the region of a link in its current epoch.
+    pub(crate) fn expel_current(&mut self, link: u64) {
+        self.expel(Peer {
+            db: self.scope.db,
+            link,
+            epoch: self.progress(link).epoch,
+        });
+    }
+
     /// Expels a region that another partition has expelled, unless it has linked anew since.
     pub(crate) fn expel(&mut self, peer: Peer) {
         let progress = self.progress(peer.link);

@@ -9,18 +9,20 @@
 //! which reaches the shard's data only through [`Keys`]. A write to a linked namespace passes these
 //! files in order:
 //!
-//! 1. This one captures its key, and `partition` records it as a change with a `version`.
+//! 1. `capture` notes its key, and `partition` records it as a change with a `version`.
 //! 2. `send` puts it in a `page` for the other region.
 //! 3. There, `receive` checks the page, and `conflict` decides whether the write wins.
 //! 4. `receive` gets the acknowledgement back. The change is *stable* once it is acknowledged in a
 //!    page after which the other region had nothing left to send. Then `partition` removes it.
 
+mod capture;
 mod codec;
 mod conflict;
 mod copy;
 mod counter;
 mod counter_rows;
 mod definition;
+mod elements;
 mod erasure;
 mod history;
 mod keys;
@@ -39,27 +41,30 @@ mod sink_cursor;
 mod tests;
 mod version;
 
-pub use definition::{Definition, Definitions, Link, ReadThrough, Sink};
+pub use definition::{Definition, Definitions, Link, ReadThrough, Sink, Strategy};
 pub use link::{Counts, Peer};
-pub use log::Logged;
+pub use log::{Logged, LoggedCommand};
 pub use maintenance::Backlog;
 pub use page::{Page, Position};
 pub use send::Session;
 pub use sink_cursor::{SINK_ROLLED_BACK, SinkCursor, SinkPage};
 
+pub(crate) use capture::{CAPTURED_ELEMENTS_MAX, CapturedKey, Write};
+pub(crate) use elements::{Content, Element, score_increment};
 pub(crate) use keys::{Keys, SinkKeys};
 pub(crate) use maintenance::MAINTAINED_ROWS_MAX;
 pub(crate) use partition::Partition;
 pub(crate) use sink::SinkPageBuilder;
 
 use crate::key::{Db, Key, KeySeed, PARTITION_COUNT, PartitionId};
+use crate::storage::record::Kind;
 use crate::store_host::tag_of;
+use capture::Capture;
 use log::Log;
 use partition::{Outcome, Scope};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use store::{CHANGE_INDEX_PREFIX, FeatureLevel, StoreId, Stores};
-use wire::slot::Slot;
 
 /// Longer keys are not tracked.
 pub(crate) const KEY_BYTES_MAX: usize = store::limits::KEY_BYTES_MAX;
@@ -78,16 +83,8 @@ pub(crate) struct ChangeIndex {
     is_capturing: bool,
     /// Whether a savepoint may still revert the captured keys.
     is_deferring: bool,
-    captured: BTreeSet<CapturedKey>,
+    captured: Capture,
     log: Log,
-}
-
-/// A key that was written, and has no change yet. Those of one partition sort together.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct CapturedKey {
-    pub(crate) db: Db,
-    pub(crate) partition: PartitionId,
-    pub(crate) key: Box<[u8]>,
 }
 
 struct Namespace {
@@ -147,8 +144,7 @@ impl ChangeIndex {
         }
         newest.retain(|db, _| db.0 < db_count);
 
-        self.captured
-            .retain(|captured| newest.contains_key(&captured.db));
+        self.captured.retain(|db| newest.contains_key(&db));
         self.namespaces.retain(|db, _| newest.contains_key(db));
         for (db, definition) in &newest {
             let namespace = self
@@ -214,21 +210,51 @@ impl ChangeIndex {
     #[inline(never)]
     pub(crate) fn capture(&mut self, db: Db, key: &[u8]) {
         if self.tracks(db, key) {
-            self.captured.insert(CapturedKey {
-                db,
-                partition: PartitionId::of(Slot::of(key)),
-                key: key.into(),
-            });
+            self.captured.note_write(db, key);
         }
     }
 
-    /// Returns the keys that must now get a change: none while a savepoint may revert them.
-    pub(crate) fn end_capture(&mut self) -> BTreeSet<CapturedKey> {
+    #[inline(never)]
+    pub(crate) fn merges_elements(&self, db: Db) -> bool {
+        let definition = self.definitions.get(&db);
+        definition.is_some_and(|definition| definition.merges_elements())
+    }
+
+    /// Notes an element that is about to be set or removed, in a namespace that merges elements.
+    pub(crate) fn capture_element(
+        &mut self,
+        key: (Db, &[u8]),
+        element: (Kind, &[u8]),
+        exists: bool,
+    ) {
+        if self.tracks(key.0, key.1) {
+            self.captured.note_element(key, element, exists);
+        }
+    }
+
+    /// Makes the next captured element an increment.
+    pub(crate) fn announce_increment(&mut self, delta: i64) {
+        self.captured.announce_increment(delta);
+    }
+
+    /// Makes the capture that directly follows one of the key's expiry time.
+    pub(crate) fn announce_expiry(&mut self, db: Db, key: &[u8]) {
+        if self.tracks(db, key) {
+            self.captured.announce_expiry();
+        }
+    }
+
+    pub(crate) fn end_capture(&mut self) {
         self.is_capturing = false;
+        self.captured.end_command();
+    }
+
+    /// Takes the next key that must now get a change: none while a savepoint may revert it.
+    pub(crate) fn take_captured(&mut self) -> Option<(CapturedKey, Write)> {
         if self.is_deferring {
-            BTreeSet::new()
+            None
         } else {
-            std::mem::take(&mut self.captured)
+            self.captured.pop()
         }
     }
 
@@ -248,13 +274,12 @@ impl ChangeIndex {
     /// Whether a [tracked](ChangeIndex::tracks) key must stay, whether or not it has a change. A
     /// counter's absence would be taken for a reset, and a captured key has no row yet.
     pub(crate) fn is_counter_or_captured(&self, db: Db, key: &Key<'_>) -> bool {
-        let captured = || CapturedKey {
-            db,
-            partition: key.partition(),
-            key: key.bytes.into(),
-        };
-        self.definitions[&db].is_counter(key.bytes)
-            || (self.has_captured() && self.captured.contains(&captured()))
+        self.definitions[&db].is_counter(key.bytes) || self.captured.contains(db, key.bytes)
+    }
+
+    /// Whether a sink needs the values of a [tracked](ChangeIndex::tracks) key.
+    pub(crate) fn has_sink(&self, db: Db, key: &[u8]) -> bool {
+        self.definitions[&db].sinks_of(key).next().is_some()
     }
 }
 

@@ -4,6 +4,7 @@ use super::KEY_BYTES_MAX;
 use super::codec::{put_bytes, put_list, put_numbers, take_bytes, take_list, take_numbers};
 use super::copy::CopyCursor;
 use super::counter::Share;
+use super::elements::{Included, Part, SenderKey};
 use super::version::{Hops, Version};
 use crate::key::{PARTITION_COUNT, PartitionId};
 use crate::storage::record::{self, Record};
@@ -44,7 +45,7 @@ pub struct Page<'a> {
     pub(super) is_complete: bool,
     /// The sender's origin.
     pub(super) origin: u64,
-    /// The digest of the sender's counter prefixes.
+    /// The digest of the sender's counter prefixes and strategy.
     pub(super) counters: u64,
     pub(super) entries: &'a [u8],
 }
@@ -55,6 +56,8 @@ pub(super) struct Entry<'a> {
     pub(super) change: Option<SentChange>,
     pub(super) key: &'a [u8],
     pub(super) value: Value<'a>,
+    /// Empty unless the value is a hash or a sorted set, under the strategy `elements`.
+    pub(super) included: Included,
 }
 
 /// A change in the sender's index.
@@ -65,19 +68,26 @@ pub(super) struct SentChange {
     pub(super) version: Version,
     /// Without the link that it is crossing.
     pub(super) hops: Hops,
+    pub(super) is_snapshot: bool,
 }
 
 pub(super) enum Value<'a> {
     Absent,
     Record(Record<'a>),
     Counter(Vec<Share>),
+    /// These two exist only under the strategy `elements`.
+    Part(Part, Option<SenderKey>),
+    Snapshot(Record<'a>),
 }
 
 // The low bits of an entry's first number.
 const ABSENT: u64 = 0;
 const RECORD: u64 = 1;
 const SHARES: u64 = 2;
+const PART: u64 = 3;
 const IS_CHANGE: u64 = 4;
+const HAS_INCLUDED: u64 = 8;
+const SNAPSHOT: u64 = RECORD | 16;
 
 /// Encodes the entries of one page. A change is written relative to the one before it and to the
 /// page's origin, so that a local write takes few bytes.
@@ -105,12 +115,35 @@ impl<'a> EntryWriter<'a> {
         self.put_start(ABSENT, Some(change), key);
     }
 
-    pub(super) fn put_record(&mut self, change: Option<SentChange>, record: &[u8]) {
-        self.put_start(RECORD, change, record);
+    pub(super) fn put_record(
+        &mut self,
+        change: Option<SentChange>,
+        record: &[u8],
+        included: Option<&Included>,
+    ) {
+        let is_snapshot = change.is_some_and(|change| change.is_snapshot);
+        let kind = if is_snapshot { SNAPSHOT } else { RECORD };
+        let flags = included.map_or(kind, |_| kind | HAS_INCLUDED);
+        self.put_start(flags, change, record);
         // The access bits and the timer flag mean something only on this shard.
         let start = self.out.len() - record.len();
         record::set_access(&mut self.out[start..], 0);
         record::set_armed(&mut self.out[start..], false);
+        if let Some(included) = included {
+            included.put(self.out);
+        }
+    }
+
+    pub(super) fn put_part(
+        &mut self,
+        change: SentChange,
+        key: &[u8],
+        part: &Part,
+        sender_key: Option<SenderKey>,
+    ) {
+        self.put_start(PART, Some(change), key);
+        put_bytes(self.out, &part.encode());
+        SenderKey::put(sender_key, self.out);
     }
 
     pub(super) fn put_counter(&mut self, change: Option<SentChange>, key: &[u8], shares: &[Share]) {
@@ -125,6 +158,7 @@ impl<'a> EntryWriter<'a> {
                 sequence,
                 version,
                 hops,
+                ..
             }) => {
                 let step = sequence - self.previous_sequence;
                 let age = sequence - version.time;
@@ -205,7 +239,11 @@ impl<'a> Page<'a> {
         self.parse()
             .into_iter()
             .flatten()
-            .map(|entry| (entry.key, !matches!(entry.value, Value::Absent)))
+            .map(|entry| match &entry.value {
+                Value::Absent => (entry.key, false),
+                Value::Part(part, _) => (entry.key, part.may_grow()),
+                _ => (entry.key, true),
+            })
     }
 
     /// `None` if an entry is malformed, or outside the page's range or partition.
@@ -215,7 +253,7 @@ impl<'a> Page<'a> {
         let mut entries = Vec::new();
         while !input.is_empty() {
             let [flags] = take_numbers(&mut input)?;
-            let kind = flags & !IS_CHANGE;
+            let kind = flags & !(IS_CHANGE | HAS_INCLUDED);
             let mut change = None;
             if flags & IS_CHANGE != 0 {
                 let [step, age, origin, hops] = take_numbers(&mut input)?;
@@ -232,6 +270,7 @@ impl<'a> Page<'a> {
                     sequence,
                     version,
                     hops: Hops(hops),
+                    is_snapshot: kind == SNAPSHOT,
                 });
             }
 
@@ -243,13 +282,32 @@ impl<'a> Page<'a> {
                     let record = Record::check(bytes).ok()?;
                     (record.key(), Value::Record(record))
                 }
+                SNAPSHOT if change.is_some() => {
+                    let record = Record::check(bytes).ok()?;
+                    (record.key(), Value::Snapshot(record))
+                }
+                PART => {
+                    let part = Part::decode(take_bytes(&mut input)?)
+                        .filter(|part| *part != Part::Snapshot)?;
+                    change.as_mut()?.version.has_value = !part.lacks_value();
+                    (bytes, Value::Part(part, SenderKey::take(&mut input)?))
+                }
                 SHARES => (bytes, Value::Counter(take_list(&mut input, Share::take)?)),
                 _ => return None,
             };
             if key.len() > KEY_BYTES_MAX || PartitionId::of(Slot::of(key)) != self.partition {
                 return None;
             }
-            entries.push(Entry { change, key, value });
+            let included = match flags & HAS_INCLUDED {
+                0 => Included::default(),
+                _ => Included::take(&mut input)?,
+            };
+            entries.push(Entry {
+                change,
+                key,
+                value,
+                included,
+            });
         }
         Some(entries)
     }

@@ -1,16 +1,20 @@
 //! The open index of one partition: its clock, its changes, and its consumers' progress.
 //!
-//! A key has at most one change. Changes are ordered by their sequences, which only rise, and are
+//! A key has at most one change of its whole value, and may have [parts](super::elements) too.
+//! Changes are ordered by their sequences, which only rise, and are
 //! removed from the front once they are stable for every consumer that needs them.
 
 use super::codec::{put_numbers, take_numbers};
+use super::elements::{Part, PartIndex};
 use super::history::{History, NO_HISTORY};
+use super::log::{Edit, KeyWrites};
 use super::maintenance::Waiting;
 use super::rows::{
-    CHANGE, Change, DEFINITION, HEADER, PROGRESS, Progress, number_of, row_key, stored_definition,
+    CHANGE, Change, DEFINITION, HEADER, PROGRESS, Progress, Reach, number_of, row_key,
+    stored_definition,
 };
 use super::version::{Route, Version, sequence_at};
-use super::{Definition, Keys};
+use super::{Definition, Keys, Write};
 use crate::key::{Db, Key, KeySeed, PartitionId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,6 +24,8 @@ use store::{Editor, FeatureLevel, StoreId, Stores};
 pub(super) const COLLECTED_MAX: usize = 1024;
 /// The clock of a new index. Zero is the position of a consumer that has read nothing.
 pub(super) const FIRST_SEQUENCE: u64 = 1;
+/// The capacity that a partition retains for encoding changes.
+const ROW_BUFFER_BYTES_MAX: usize = 128;
 /// The counters that a write to a counter expires, so that writers cannot outrun expiry.
 const EXPIRED_PER_COUNTER_WRITE: usize = 2;
 
@@ -43,7 +49,7 @@ pub(crate) struct Partition<'a> {
     pub(super) rows: Editor,
     pub(super) state: Box<State>,
     pub(super) events: Events,
-    written_keys: Vec<Box<[u8]>>,
+    written_keys: KeyWrites,
 }
 
 /// What a closed index leaves to [commit](super::ChangeIndex::commit).
@@ -51,7 +57,7 @@ pub(crate) struct Outcome {
     pub(super) rows: Editor,
     pub(super) events: Events,
     /// The keys that the index itself has written or deleted.
-    pub(super) written_keys: Vec<Box<[u8]>>,
+    pub(super) written_keys: KeyWrites,
 }
 
 /// What has happened while an index was open.
@@ -77,10 +83,15 @@ pub(super) struct State {
     /// The version of the stored definition, or zero if there is no index yet.
     definition_version: u64,
     progress: BTreeMap<u64, Progress>,
-    /// The hash of each change's key, and its sequence. Entries up to `collected` are outdated, and
-    /// are removed in bulk.
+    /// The hash of each whole change's key, and its sequence. Entries up to `collected` are
+    /// outdated, and are removed in bulk.
     changes_by_hash: BTreeSet<(u32, u64)>,
+    pub(super) parts: PartIndex,
     collected: u64,
+    /// No link has read a later change.
+    pub(super) read_through: u64,
+    /// The buffer in which a change is encoded.
+    row: Vec<u8>,
     /// By consumer, for those that are behind.
     pub(super) waiting: BTreeMap<u64, Waiting>,
     pub(super) history: History,
@@ -120,10 +131,13 @@ impl State {
                 continue;
             };
             if name[0] == CHANGE {
-                if let Some((_, key)) = Change::decode(number, row, scope.definition.origin) {
-                    state
-                        .changes_by_hash
-                        .insert((scope.key_seed.hash(key), number));
+                let decoded = Change::decode_all(number, row, scope.definition.origin);
+                if let Some((change, part, key)) = decoded {
+                    let hash = scope.key_seed.hash(key);
+                    match Part::decode(part) {
+                        Some(part) => state.parts.insert(hash, &change, &part),
+                        None => _ = state.changes_by_hash.insert((hash, number)),
+                    }
                 }
                 state.clock = state.clock.max(number);
             } else if let Some((progress, clock)) = Progress::decode(row) {
@@ -137,6 +151,8 @@ impl State {
 
     #[cold]
     fn start_tenure(&mut self, tenure: u64) {
+        // An earlier leader may have sent any change.
+        self.read_through = self.clock;
         let has_index = self.definition_version > 0;
         self.history = History::new(tenure, if has_index { self.clock } else { NO_HISTORY });
     }
@@ -162,7 +178,7 @@ impl<'a> Partition<'a> {
             rows,
             state,
             events: Events::default(),
-            written_keys: Vec::new(),
+            written_keys: KeyWrites::default(),
         }
     }
 
@@ -181,7 +197,12 @@ impl<'a> Partition<'a> {
 
     /// Has the current value of a key logged, after the index itself has changed it.
     pub(super) fn log_key(&mut self, key: &Key<'_>) {
-        self.written_keys.push(key.bytes.into());
+        self.written_keys.whole.push(key.bytes.into());
+    }
+
+    /// Like [`Partition::log_key`], for less than the whole value.
+    pub(super) fn log_edit(&mut self, key: &Key<'_>, edit: Edit) {
+        self.written_keys.edits.push((key.bytes.into(), edit));
     }
 }
 
@@ -303,16 +324,16 @@ impl Partition<'_> {
         self.links_for(source).chain(self.sinks_for(key))
     }
 
-    /// Whether a sink lacks the key's value, or a region lacks a value that was written here.
+    /// Whether a sink lacks the key's value.
     pub(crate) fn is_unsent(&self, key: &Key<'_>) -> bool {
-        let Some(change) = self.change_of(key) else {
-            return false;
-        };
-        let lacks_change = |progress: Progress| progress.acknowledged.sequence < change.sequence;
-        // A value that is only passed on is not this region's to preserve.
-        let is_own_write = change.version.origin == self.definition.origin;
-        (is_own_write && self.links_for(change.route.source).any(lacks_change))
-            || self.sinks_for(key.bytes).any(lacks_change)
+        let positions = self
+            .sinks_for(key.bytes)
+            .map(|progress| progress.acknowledged.sequence);
+        positions.min().is_some_and(|acknowledged| {
+            let whole = self.change_of(key);
+            whole.is_some_and(|change| change.sequence > acknowledged)
+                || self.state.parts.has_after(key.hash, acknowledged)
+        })
     }
 }
 
@@ -332,6 +353,7 @@ impl Partition<'_> {
             .len()
     }
 
+    /// The change of a key's whole value.
     pub(super) fn change_of(&self, key: &Key<'_>) -> Option<Change> {
         let first = (key.hash, self.state.collected + 1);
         let mut candidates = self
@@ -347,14 +369,16 @@ impl Partition<'_> {
     }
 
     /// Records a client's write or delete.
-    pub(crate) fn record_write(&mut self, keys: &mut impl Keys, key: &[u8]) {
+    pub(crate) fn record_write(&mut self, keys: &mut impl Keys, key: &[u8], write: Write) {
         self.store_definition();
         let key = self.key(key);
         if self.definition.is_counter(key.bytes) {
             self.update_counter(keys, &key, None);
             self.expire_counters(keys, EXPIRED_PER_COUNTER_WRITE);
-        } else {
+        } else if write.is_whole || !self.definition.merges_elements() {
             self.replace_change(&key, None, Route::default());
+        } else {
+            self.record_parts(keys, &key, write);
         }
     }
 
@@ -365,11 +389,29 @@ impl Partition<'_> {
             self.state.changes_by_hash.remove(&(key.hash, old.sequence));
             self.rows.set(&row_key(CHANGE, old.sequence), None);
         }
-        // Between two regions without a sink, this holds for every received change.
-        if self.consumers_for(key.bytes, route.source).next().is_none() {
-            return;
+        self.remove_parts_before(key, version);
+        if self.has_consumer(key, route) {
+            let change = self.push_change(key, version, route, Reach::Whole, &[]);
+            self.state
+                .changes_by_hash
+                .insert((key.hash, change.sequence));
         }
+    }
 
+    /// Between two regions without a sink, no received change has one.
+    pub(super) fn has_consumer(&self, key: &Key<'_>, route: Route) -> bool {
+        self.consumers_for(key.bytes, route.source).next().is_some()
+    }
+
+    /// Adds a row at the end of the index.
+    pub(super) fn push_change(
+        &mut self,
+        key: &Key<'_>,
+        version: Option<Version>,
+        route: Route,
+        reach: Reach,
+        part: &[u8],
+    ) -> Change {
         let sequence = self.next_sequence();
         let own_origin = self.definition.origin;
         let own_write = Version {
@@ -381,6 +423,7 @@ impl Partition<'_> {
             sequence,
             version: version.unwrap_or(own_write),
             route,
+            reach,
         };
         debug_assert!(
             change.version.time <= sequence,
@@ -390,12 +433,13 @@ impl Partition<'_> {
             sequence > self.state.collected,
             "a new change follows the removed ones"
         );
-        self.rows.push(
-            &row_key(CHANGE, sequence),
-            &change.encode(key.bytes, own_origin),
-        );
-        self.state.changes_by_hash.insert((key.hash, sequence));
+        let row = &mut self.state.row;
+        change.encode(part, key.bytes, own_origin, row);
+        self.rows.push(&row_key(CHANGE, sequence), row);
+        row.clear();
+        row.shrink_to(ROW_BUFFER_BYTES_MAX);
         self.events.note_changes();
+        change
     }
 
     /// Removes the oldest changes that are stable for all of their consumers, and returns their
@@ -418,7 +462,9 @@ impl Partition<'_> {
         self.rows.delete_range(&[CHANGE], &row_key(CHANGE, last));
         self.state.collected = last;
         // Rebuilding only when most entries are outdated costs O(1) per change.
-        if self.state.changes_by_hash.len() > 2 * self.count_after(last) {
+        let changes_left = self.count_after(last);
+        self.state.parts.prune(last, changes_left);
+        if self.state.changes_by_hash.len() > 2 * changes_left {
             let entries = self.state.changes_by_hash.iter().copied();
             self.state.changes_by_hash = entries.filter(|(_, sequence)| *sequence > last).collect();
         }
@@ -431,6 +477,7 @@ impl Partition<'_> {
                 .delete_range(&[CHANGE], &row_key(CHANGE, u64::MAX));
         }
         self.state.changes_by_hash.clear();
+        self.state.parts = PartIndex::default();
         // The last change may have been the only record of the clock.
         self.store_header();
     }

@@ -4,6 +4,7 @@
 //! partition has received, so nothing is skipped, and entries before that position are repeats.
 
 use super::conflict::Sender;
+use super::definition::ELEMENTS_DIGEST;
 use super::history::Verdict;
 use super::page::{Entry, Value};
 use super::partition::COLLECTED_MAX;
@@ -84,6 +85,9 @@ impl Partition<'_> {
         page: &Page<'p>,
         progress: &Progress,
     ) -> Result<Vec<Entry<'p>>, String> {
+        if page.counters ^ self.definition.counters_digest() == ELEMENTS_DIGEST {
+            return Err("the regions have different strategies".into());
+        }
         if page.counters != self.definition.counters_digest() {
             return Err("the regions declare different counter prefixes".into());
         }
@@ -107,7 +111,9 @@ impl Partition<'_> {
         }
 
         let has_right_type = |entry: &Entry<'_>| {
+            let is_part = matches!(entry.value, Value::Part(..) | Value::Snapshot(_));
             matches!(entry.value, Value::Counter(_)) == self.definition.is_counter(entry.key)
+                && (!is_part || self.definition.merges_elements())
         };
         match page.parse() {
             Some(entries) if entries.iter().all(has_right_type) => Ok(entries),

@@ -1,7 +1,7 @@
 //! The keys of the rows in a partition's store, and the values of those that several files use.
 //! `docs/internals/change-index.md` lists the format.
 
-use super::codec::{put_numbers, take_numbers};
+use super::codec::{put_bytes, put_numbers, take_bytes, take_numbers};
 use super::version::{Hops, Route, Version};
 use super::{Definition, Position};
 use store::Store;
@@ -14,17 +14,38 @@ pub(super) const SAVED_KEY: u8 = b'f';
 pub(super) const CEILING: u8 = b'g';
 pub(super) const HEADER: &[u8] = b"h";
 pub(super) const ERASURE: u8 = b'i';
+pub(super) const MARK: u8 = b'm';
 pub(super) const DEFINITION: &[u8] = b"n";
 pub(super) const PROGRESS: u8 = b'p';
 pub(super) const CHANGE: u8 = b'z';
 
-/// The last write of a key, while a link or sink may need it.
+/// The last write of a key or of a [part](super::elements) of it, while a link or sink may need it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Change {
     /// Its place in this partition's index. Not below the version's time.
     pub(super) sequence: u64,
     pub(super) version: Version,
     pub(super) route: Route,
+    pub(super) reach: Reach,
+}
+
+/// What a change concerns.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Reach {
+    Whole = 0,
+    Part = 1,
+    /// A part that has changed nothing here. A sink would take a missing key for a delete.
+    LinksOnly = 2,
+}
+
+impl Reach {
+    pub(super) fn of_part(has_effect: bool) -> Reach {
+        if has_effect {
+            Reach::Part
+        } else {
+            Reach::LinksOnly
+        }
+    }
 }
 
 /// How far a link or sink has come.
@@ -57,40 +78,53 @@ pub(super) fn stored_definition(store: &Store) -> Option<Definition> {
 
 impl Change {
     /// The version is stored relative to the sequence and to this region's origin, so that a local
-    /// write takes one byte for each.
-    pub(super) fn encode(&self, key: &[u8], own_origin: u64) -> Vec<u8> {
+    /// write takes one byte for each. `part` is empty for a whole key.
+    pub(super) fn encode(&self, part: &[u8], key: &[u8], own_origin: u64, row: &mut Vec<u8>) {
         let age = self.sequence - self.version.time;
         let origin = self.version.origin ^ own_origin;
-        let has_value = u64::from(self.version.has_value);
-        let mut row = Vec::with_capacity(32 + key.len());
+        let flags = u64::from(self.version.has_value) | (self.reach as u64) << 1;
         put_numbers(
-            &mut row,
-            [age, origin, has_value, self.route.source, self.route.hops.0],
+            row,
+            [age, origin, flags, self.route.source, self.route.hops.0],
         );
+        if self.reach != Reach::Whole {
+            put_bytes(row, part);
+        }
         row.extend_from_slice(key);
-        row
     }
 
     /// Also returns the key.
-    pub(super) fn decode(
+    pub(super) fn decode(sequence: u64, row: &[u8], own_origin: u64) -> Option<(Change, &[u8])> {
+        Change::decode_all(sequence, row, own_origin).map(|(change, _, key)| (change, key))
+    }
+
+    /// Also returns the encoded part, and the key.
+    pub(super) fn decode_all(
         sequence: u64,
         mut row: &[u8],
         own_origin: u64,
-    ) -> Option<(Change, &[u8])> {
-        let [age, origin, has_value, source, hops] = take_numbers(&mut row)?;
+    ) -> Option<(Change, &[u8], &[u8])> {
+        let [age, origin, flags, source, hops] = take_numbers(&mut row)?;
+        let (reach, part) = match flags >> 1 {
+            0 => (Reach::Whole, &[][..]),
+            1 => (Reach::Part, take_bytes(&mut row)?),
+            2 => (Reach::LinksOnly, take_bytes(&mut row)?),
+            _ => return None,
+        };
         let change = Change {
             sequence,
             version: Version {
                 time: sequence.checked_sub(age)?,
                 origin: origin ^ own_origin,
-                has_value: has_value != 0,
+                has_value: flags & 1 != 0,
             },
             route: Route {
                 source,
                 hops: Hops(hops),
             },
+            reach,
         };
-        Some((change, row))
+        Some((change, part, row))
     }
 }
 

@@ -7,7 +7,7 @@
 use super::copy::BUCKET_COST;
 use super::history::Verdict;
 use super::page::{EntryWriter, SentChange};
-use super::rows::Progress;
+use super::rows::{Progress, Reach};
 use super::{
     ChangeIndex, Counts, Keys, PARTITIONS, Page, Partition, Peer, Position, partitions_from,
 };
@@ -231,8 +231,9 @@ impl Partition<'_> {
             read_cost: 0,
             counts,
         };
-        page.is_complete =
-            self.add_changes(keys, progress.source(peer.link), &mut page.to, &mut builder);
+        let link = (progress.source(peer.link), &progress);
+        page.is_complete = self.add_changes(keys, link, &mut page.to, &mut builder);
+        self.state.read_through = self.state.read_through.max(page.to.sequence);
         self.add_copy(keys, &mut page.to, &mut builder);
         debug_assert!(
             page.is_complete || page.to.copy == page.from.copy,
@@ -261,7 +262,7 @@ impl Partition<'_> {
     fn add_changes(
         &self,
         keys: &impl Keys,
-        source: u64,
+        (source, progress): (u64, &Progress),
         position: &mut Position,
         page: &mut PageBuilder<'_>,
     ) -> bool {
@@ -272,13 +273,23 @@ impl Partition<'_> {
             let key = self.key(key);
             position.sequence = change.sequence;
             page.read_cost += keys.read_cost(&key);
-            if change.route.source != source {
-                let sent = SentChange {
-                    sequence: change.sequence,
-                    version: change.version,
-                    hops: change.route.hops,
-                };
+            if change.route.source == source {
+                continue;
+            }
+            // A part can outlast its strategy, or predate a counter prefix.
+            let is_part = change.reach != Reach::Whole
+                && self.definition.merges_elements()
+                && !self.definition.is_counter(key.bytes);
+            let sent = SentChange {
+                sequence: change.sequence,
+                version: change.version,
+                hops: change.route.hops,
+                is_snapshot: is_part && self.is_snapshot(&key, change.sequence),
+            };
+            if !is_part || sent.is_snapshot {
                 self.add_entry(keys, &key, Some(sent), page);
+            } else if self.put_part(keys, &key, sent, (source, progress), &mut page.entries) {
+                page.counts.sent += 1;
             }
         }
         true
@@ -300,7 +311,7 @@ impl Partition<'_> {
                 if self.definition.is_counter(key.bytes) {
                     self.update_counter(keys, &key, None);
                 }
-                // A key with a change is sent as that, with its version.
+                // A key with a change of its whole value is sent as that, with its version.
                 if self.change_of(&key).is_none() {
                     self.add_entry(keys, &key, None, page);
                 }
@@ -328,7 +339,15 @@ impl Partition<'_> {
             record = None;
         }
         match (record, change) {
-            (Some(record), _) => page.entries.put_record(change, &keys.portable(record)),
+            (Some(record), _) => {
+                // The copy follows the last change.
+                let sequence = change.map_or(u64::MAX, |change| change.sequence);
+                let included = self.included_in(key, record, sequence);
+                page.entries
+                    .put_record(change, &keys.portable(record), included.as_ref());
+            }
+            // A snapshot is no write, so it must not delete the other region's value.
+            (None, Some(change)) if change.is_snapshot => return,
             // The key was deleted, or has expired or been evicted since the change.
             (None, Some(change)) => page.entries.put_absent(change, key.bytes),
             (None, None) => return,

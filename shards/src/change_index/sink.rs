@@ -8,8 +8,9 @@
 use super::copy::{BUCKET_COST, CopyCursor};
 use super::history::{NO_HISTORY, Verdict};
 use super::partition::{COLLECTED_MAX, FIRST_SEQUENCE};
-use super::rows::Progress;
+use super::rows::{Progress, Reach};
 use super::{Partition, Position, Sink, SinkKeys, SinkPage};
+use std::collections::BTreeSet;
 
 /// One shard's work for a reply, in bytes. A single value may exceed it.
 const REPLY_BYTES: usize = if cfg!(test) { 1024 } else { 512 << 10 };
@@ -174,6 +175,7 @@ impl Partition<'_> {
         end: u64,
         builder: &mut SinkPageBuilder,
     ) {
+        let mut edited_keys = BTreeSet::new();
         loop {
             let next_change = self.changes_after(position.sequence).next();
             if end != NO_END && next_change.is_none_or(|(change, _)| change.sequence > end) {
@@ -190,7 +192,13 @@ impl Partition<'_> {
             let names = match next_change {
                 Some((change, key)) => {
                     position.sequence = change.sequence;
-                    vec![key.into()]
+                    // A key can have many parts, and its first entry in a page has them all.
+                    let is_needed = match change.reach {
+                        Reach::Whole => true,
+                        Reach::Part => edited_keys.insert(key),
+                        Reach::LinksOnly => false,
+                    };
+                    Vec::from_iter(is_needed.then(|| key.into()))
                 }
                 None => self.copy_next(keys, &mut position.copy),
             };

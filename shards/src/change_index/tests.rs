@@ -1,5 +1,6 @@
 //! Regions as single shards, with a network that delays, repeats and loses batches.
 
+mod elements;
 mod rollbacks;
 
 use super::*;
@@ -10,6 +11,7 @@ use crate::shard::{Shard, ShardConfig};
 use crate::{Eviction, Lfu};
 use std::collections::VecDeque;
 use wire::Value;
+use wire::slot::Slot;
 
 const DB: Db = Db(0);
 const START_MS: u64 = 1_800_000_000_000;
@@ -474,14 +476,15 @@ fn each_share_has_its_own_expiry() {
 }
 
 #[test]
-fn unsent_keys_and_counters_are_not_evicted_and_deleting_an_evicted_key_propagates() {
+fn counters_are_not_evicted_and_deleting_an_evicted_key_propagates() {
     let mut world = pair();
     world.regions[0]
         .shard
         .set_eviction(Eviction::AllKeysLru, Lfu::default());
     world.regions[0].run("set {t}k v");
     world.regions[0].run("incr n{t}");
-    for expected in [false, true, false] {
+    world.settle();
+    for expected in [true, false] {
         assert_eq!(
             crate::evict::evict_one(&mut world.regions[0].shard, None, START_MS + 10),
             expected

@@ -9,10 +9,21 @@ use crate::number::parse_u64;
 use crate::shard::Shard;
 use wire::Args;
 
-/// Every write of a linked key sends its whole value.
+/// Every write of a linked key sends its whole value, or its whole element.
 const VALUE_BYTES_MAX: usize = 1 << 20;
+/// A collection that merges by element must still fit a page, also after concurrent additions.
+const COLLECTION_BYTES_MAX: usize = 32 << 20;
+
+const ELEMENT_CATEGORIES: [Category; 4] = [
+    Category::Hash,
+    Category::Set,
+    Category::Sortedset,
+    Category::Geo,
+];
 
 const TOO_LARGE: &str = "is refused: a value in an active-active namespace is limited to 1 MiB";
+const COLLECTION_TOO_LARGE: &str =
+    "is refused: a hash, set or sorted set in an active-active namespace is limited to 32 MiB";
 const KEY_TOO_LONG: &str = "is refused: a key with a link or sink is limited to 16 KiB";
 const REPLACES_DATABASE: &str = "cannot merge between regions, and a namespace has links or \
     counters; delete its keys, or use REGION UNLINK and NOCOUNTERS";
@@ -114,17 +125,22 @@ pub(super) fn is_linked(definitions: &Definitions, db: Db) -> bool {
 }
 
 /// Whether a command would take a value beyond the limit. `old_bytes` gives its current size.
-fn outgrows_limit(command: &Command, args: Args<'_>, old_bytes: impl FnOnce() -> usize) -> bool {
+fn outgrows_limit(
+    command: &Command,
+    args: Args<'_>,
+    bytes_max: usize,
+    old_bytes: impl FnOnce() -> usize,
+) -> bool {
     let properties = command.properties();
     let padded_bytes = properties.padded_bytes(args);
     if padded_bytes > 0 {
-        return padded_bytes > VALUE_BYTES_MAX as u64;
+        return padded_bytes > bytes_max as u64;
     }
     let key_spec = command.key_specs.iter().flatten().next();
     let overwrites = key_spec.is_some_and(|spec| spec.access.has(KeyAccess::OW))
         || (properties.replaces_value)(args);
-    let added_bytes: usize = args.iter_from(2).map(<[u8]>::len).sum();
-    !overwrites && old_bytes() + added_bytes > VALUE_BYTES_MAX
+    let added_bytes = || args.iter_from(2).map(<[u8]>::len).sum::<usize>();
+    !overwrites && old_bytes() + added_bytes() > bytes_max
 }
 
 impl Shard {
@@ -145,9 +161,18 @@ impl Shard {
         let is_limited = command.spread == Spread::Single
             && command.flags.has(Flags::DENYOOM)
             && is_linked(definitions, db);
-        if is_limited && outgrows_limit(command, args, || self.value_bytes(db, key, now)) {
-            return Some(error(command, TOO_LARGE));
+        if !is_limited {
+            return None;
         }
-        None
+        let edits_elements = ELEMENT_CATEGORIES
+            .iter()
+            .any(|category| command.categories_own.has(*category));
+        let (bytes_max, why) = if edits_elements && definitions[&db].merges_elements() {
+            (COLLECTION_BYTES_MAX, COLLECTION_TOO_LARGE)
+        } else {
+            (VALUE_BYTES_MAX, TOO_LARGE)
+        };
+        outgrows_limit(command, args, bytes_max, || self.value_bytes(db, key, now))
+            .then(|| error(command, why))
     }
 }

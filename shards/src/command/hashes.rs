@@ -68,7 +68,8 @@ fn set_pairs(shard: &mut Shard, call: &mut Call<'_, '_>, arity_error: &str) -> O
         .map(|index| (args.get(index), args.get(index + 1)));
     let now = shard.changes_hash_at(db, &key, call.now);
     let found = shard.locate_live(db, &key, now);
-    let new = shard.change_members(db, &key, found, Kind::Hash, now, |hash, heap| {
+    let fields = pairs.clone().map(|(field, _)| field);
+    let new = shard.change_members(db, &key, found, (Kind::Hash, fields), now, |hash, heap| {
         (
             pairs
                 .clone()
@@ -234,6 +235,7 @@ pub fn hincrby(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let Some(increment) = call.integer_at(3) else {
         return;
     };
+    shard.announce_increment(call.db, increment);
     let Some(mut hash) = edit(shard, call) else {
         return;
     };

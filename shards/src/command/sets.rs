@@ -3,6 +3,7 @@
 use super::long_reply::{self, Selection, Source};
 use super::reply_limit::ReplyLimit;
 use super::{Call, Draw, errors};
+use crate::change_index::CAPTURED_ELEMENTS_MAX;
 use crate::collection::WrongKind;
 use crate::collection::element::Element;
 use crate::collection::elements::Elements;
@@ -38,7 +39,8 @@ pub fn sadd(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let args = call.args;
     let now = call.now;
     let found = shard.locate_live(db, &key, now);
-    let new = shard.change_members(db, &key, found, Kind::Set, now, |set, heap| {
+    let members = (Kind::Set, args.iter_from(2));
+    let new = shard.change_members(db, &key, found, members, now, |set, heap| {
         let new = args
             .iter_from(2)
             .filter(|member| set.add(heap, member))
@@ -238,8 +240,19 @@ fn pop(shard: &mut Shard, call: &mut Call<'_, '_>, count: usize, len: usize) {
             .collect();
         return shard.propagate_as(&[&args]);
     }
+    // Members that another region adds meanwhile must stay, so this is not a delete of the key.
+    let captures = shard.captures_elements(call.db) && len <= CAPTURED_ELEMENTS_MAX;
+    let mut taken = Vec::new();
     if let Ok(Some(set)) = shard.peek_set(call.db, &call.key, call.now) {
-        set.visit(&mut |member, _| call.reply.bulk(member));
+        set.visit(&mut |member, _| {
+            call.reply.bulk(member);
+            if captures {
+                taken.push(member.to_vec());
+            }
+        });
+    }
+    for member in &taken {
+        shard.capture_element(call.db, &call.key, (Kind::Set, member), call.now);
     }
     shard.delete(call.db, &call.key, call.now);
     shard.propagate_as(&[&[b"DEL", call.key.bytes]]);

@@ -191,6 +191,7 @@ pub(super) fn put_scored(
     let Some(mut set) = call.open_sorted_set(shard) else {
         return;
     };
+    set.set_increments(options.increment);
     let mut added = 0;
     let mut changed = 0;
     let mut last = None;

@@ -1,9 +1,12 @@
 //! Opens the partitions of the [change index](crate::change_index), and lends them the shard's
 //! keys.
 
+mod backlog;
+mod elements;
+
 use super::{Expiry, Shard};
 use crate::change_index::{
-    Backlog, CapturedKey, ChangeIndex, Counts, Definitions, Keys, Logged, MAINTAINED_ROWS_MAX,
+    Backlog, ChangeIndex, Content, Counts, Definitions, Element, Keys, Logged, MAINTAINED_ROWS_MAX,
     Page, Partition, Peer, Session, partitions,
 };
 use crate::key::{Db, Key, PartitionId};
@@ -62,17 +65,17 @@ impl Shard {
 
     /// Adds the captured keys to their indexes, unless a savepoint may still revert them.
     pub fn end_capture(&mut self, now: u64) {
-        let mut captured = self.change_index.end_capture().into_iter().peekable();
+        self.change_index.end_capture();
         self.update_is_observed();
-        while let Some(&CapturedKey {
-            db, partition: id, ..
-        }) = captured.peek()
-        {
+        let mut captured = self.change_index.take_captured();
+        while let Some((first, _)) = &captured {
+            let (db, id) = (first.db, first.partition);
             self.with_index(db, id, now, |partition, keys| {
-                while let Some(next) =
-                    captured.next_if(|next| next.db == db && next.partition == id)
+                while let Some((next, write)) =
+                    captured.take_if(|(next, _)| next.db == db && next.partition == id)
                 {
-                    partition.record_write(keys, &next.key);
+                    partition.record_write(keys, &next.key, write);
+                    captured = keys.shard.change_index.take_captured();
                     keys.shard.forget_row(db, &next.key);
                 }
             });
@@ -169,16 +172,18 @@ impl Shard {
         &self.change_index
     }
 
-    /// Whether evicting a key would lose a change or a counter.
+    /// Whether evicting a key would lose a counter or a sink's change. A link sends an invalidation
+    /// instead, so that a lost region cannot stop this one's writes.
     pub(super) fn is_needed_by_change_index(&mut self, db: Db, name: &[u8], now: u64) -> bool {
         if !self.change_index.tracks(db, name) {
             return false;
         }
         let key = self.key(name);
         self.change_index.is_counter_or_captured(db, &key)
-            || self.with_index(db, key.partition(), now, |partition, _| {
-                partition.is_unsent(&key)
-            })
+            || (self.change_index.has_sink(db, name)
+                && self.with_index(db, key.partition(), now, |partition, _| {
+                    partition.is_unsent(&key)
+                }))
     }
 
     /// Runs `step` on the index of a partition in a namespace that has a definition, and commits
@@ -241,8 +246,23 @@ impl Keys for PartitionKeys<'_> {
         self.shard.scan_partition(self.db, self.id, cursor, visit)
     }
 
-    fn put_record(&mut self, key: &Key<'_>, record: Record<'_>) {
-        let expiry = record.deadline().map_or(Expiry::Never, Expiry::At);
+    fn element(&self, key: &Key<'_>, element: &Element) -> Option<Content> {
+        self.shard.element(self.db, key, element, self.now)
+    }
+
+    fn put_element(&mut self, key: &Key<'_>, element: &Element, content: Option<&Content>) -> bool {
+        let changes_before = self.shard.changes();
+        self.shard
+            .put_element(self.db, key, element, content, self.now);
+        self.shard.changes() != changes_before
+    }
+
+    fn set_deadline(&mut self, key: &Key<'_>, deadline: Option<Deadline>) {
+        self.shard.set_deadline(self.db, key, deadline, self.now);
+    }
+
+    fn put_record(&mut self, key: &Key<'_>, record: Record<'_>, deadline: Option<Deadline>) {
+        let expiry = deadline.map_or(Expiry::Never, Expiry::At);
         self.shard
             .put_packed_as(self.db, key, record.tag(), record.value(), expiry, self.now);
     }

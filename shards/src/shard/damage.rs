@@ -112,7 +112,7 @@ impl Shard {
             && !self.change_index.tracks(db, record.key())
     }
 
-    /// Returns `false` if a region link or a sink still needs the key.
+    /// Returns `false` if the key is a counter, or a sink still needs it.
     fn evict_damaged(&mut self, db: Db, name: &[u8], now: u64) -> bool {
         if self.is_needed_by_change_index(db, name, now) {
             return false;

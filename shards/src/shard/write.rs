@@ -149,6 +149,9 @@ impl Shard {
             return true;
         }
         self.changes += 1;
+        if self.change_index.is_capturing() {
+            self.change_index.announce_expiry(db, key.bytes);
+        }
         self.touch_key(db, key.bytes, Fate::Written);
         if self.is_scanned(key.partition()) {
             self.before_write(db, key, Some(old));

@@ -69,6 +69,10 @@ struct LinkOptions {
     /// more; all regions need the same
     #[arg(long, value_name = "PREFIX")]
     counter: Vec<String>,
+    /// How concurrent writes of a key merge. All regions need the same [default: as before, or the
+    /// other region's, or `elements` if both support it]
+    #[arg(long, value_parser = ["elements", "values"])]
+    strategy: Option<String>,
     /// Stop retaining changes for a region that has acknowledged none for this long [default:
     /// 86400, or as before]
     #[arg(long, value_name = "SECONDS")]
@@ -160,6 +164,7 @@ fn link(options: &LinkOptions) -> Result<u8, ToolError> {
             "{why}; link another namespace, or pass --force to make them read-only"
         )));
     }
+    let strategy = choose_strategy(&mut server, options, &other)?;
     // First, so that no counter is exchanged as an ordinary key.
     for prefix in &options.counter {
         ask(&mut server, &["COUNTER", prefix])?;
@@ -169,10 +174,10 @@ fn link(options: &LinkOptions) -> Result<u8, ToolError> {
     let addresses = addresses.join(",");
     let seconds = options.expel_after.map(|seconds| seconds.to_string());
     let expel = seconds.iter().flat_map(|seconds| ["EXPEL", seconds]);
-    ask(
-        &mut server,
-        &Vec::from_iter(["LINK", &region, &addresses].into_iter().chain(expel)),
-    )?;
+    let mut args = vec!["LINK", &region, &addresses];
+    args.extend(expel);
+    args.extend(strategy.iter().flat_map(|name| ["STRATEGY", name]));
+    ask(&mut server, &args)?;
     // The link is made, even if the user may not read its status.
     let report = ask_json(&mut server, &["STATUS"]).unwrap_or_default();
     let mut links = items(&report)
@@ -188,7 +193,8 @@ fn link(options: &LinkOptions) -> Result<u8, ToolError> {
          `corewheel region status`."
     );
     // The user may lack the permission to ask.
-    if evicts(&mut server, namespace.unwrap_or(0)).unwrap_or(false) {
+    let sends_values = report[0]["strategy"] != "elements";
+    if sends_values && evicts(&mut server, namespace.unwrap_or(0)).unwrap_or(false) {
         eprintln!(
             "warning: this namespace evicts keys. HSET or INCR on an evicted key starts a new \
              value, which replaces the other regions' copies. Unless it is a cache, set its \
@@ -196,6 +202,32 @@ fn link(options: &LinkOptions) -> Result<u8, ToolError> {
         );
     }
     Ok(0)
+}
+
+/// `None` leaves the namespace's strategy as it is.
+fn choose_strategy(
+    server: &mut FailoverLink,
+    options: &LinkOptions,
+    probe: &Value,
+) -> Result<Option<String>, ToolError> {
+    let Some(own) = probe["own_strategy"].as_str() else {
+        // An older server has only `values`, and rejects the option.
+        return match options.strategy.as_deref() {
+            Some("elements") => Err(ToolError::Refused(
+                "this cluster does not have the strategy elements; upgrade it".into(),
+            )),
+            _ => Ok(None),
+        };
+    };
+    if options.strategy.is_some() {
+        return Ok(options.strategy.clone());
+    }
+    let report = ask_json(server, &["STATUS"]).unwrap_or_default();
+    if !items(&report[0]["links"]).is_empty() {
+        return Ok(None);
+    }
+    let is_common = probe["strategy"] == own;
+    Ok(Some(if is_common { own } else { "values" }.into()))
 }
 
 fn evicts(server: &mut FailoverLink, namespace: u32) -> Result<bool, ToolError> {
@@ -317,6 +349,9 @@ fn describe(namespace: &Value) -> String {
         .map(|region| format!(" in region {region}"))
         .unwrap_or_default();
     let mut text = format!("Namespace {}{region}\n", cell(&namespace["namespace"]));
+    if let Some(strategy) = namespace["strategy"].as_str() {
+        text += &format!("Strategy: {strategy}\n");
+    }
     if !counters.is_empty() {
         text += &format!(
             "Counters: {}\n",

@@ -10,6 +10,7 @@ use shards::change_index::{Logged, Page};
 use shards::command::{Call, Command, Spread};
 use shards::events::{Classes, Event};
 use shards::{Db, Full, Kind, Shard};
+use std::collections::BTreeSet;
 
 impl Executor {
     /// [`Executor::perform`] for a write on a shard that may have a change index.
@@ -50,6 +51,16 @@ impl Executor {
             self.journal.end_group();
         }
         result
+    }
+}
+
+/// The class of the event for an edit of an element of this type, or else of an expiry time.
+fn event_class(kind: Option<Kind>) -> Classes {
+    match kind {
+        Some(Kind::Hash) => Classes::HASH,
+        Some(Kind::Set) => Classes::SET,
+        Some(Kind::SortedSet) => Classes::SORTED_SET,
+        _ => Classes::GENERIC,
     }
 }
 
@@ -112,9 +123,26 @@ impl Host for Executor {
         } = self;
         let has_begun = journal.join_group();
         let mut has_large_values = None;
+        // A Redis replica gets each edited key whole, but only once.
+        let mut edited_keys = BTreeSet::new();
         shard.drain_change_log(|shard, logged| match logged {
             Logged::Store(id, partition, changes) => {
                 journal.record_store(id, partition, changes, now)
+            }
+            Logged::Command(db, key, command) => {
+                journal.record_edit(db, &key, command.args(), now);
+                if effects.is_on() {
+                    edited_keys.insert((db, key.bytes.to_vec()));
+                }
+                if notices.is_on() {
+                    notices.push(Event {
+                        class: event_class(command.kind),
+                        name: command.event,
+                        db,
+                        key: key.bytes,
+                    });
+                }
+                has_large_values = shard.has_larges().then_some(db);
             }
             Logged::Key(db, key) => {
                 if journal.is_on() && journal.durability_policy().level(db) != Level::None {
@@ -139,6 +167,9 @@ impl Host for Executor {
                 has_large_values = shard.has_larges().then_some(db);
             }
         });
+        for (db, key) in &edited_keys {
+            effects.record_keys(shard, &[(*db, key)], now);
+        }
         if has_begun {
             journal.end_group();
         }

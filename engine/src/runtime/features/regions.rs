@@ -8,6 +8,8 @@ use persistence::records::cluster_map::View;
 use regions::status::Reports;
 use regions::{Context, Node};
 use replication::Handle;
+use shards::change_index::Strategy;
+use shards::wal::FeatureLevel;
 use shards::{Db, PartitionId};
 use std::sync::Arc;
 
@@ -64,6 +66,14 @@ impl Node for SharedState {
 
     fn is_suspended(&self, db: Db, id: u64) -> bool {
         self.catalog.get().fork().suspends(db, id)
+    }
+
+    fn strategy(&self, db: Db) -> Strategy {
+        match self.catalog.get().changes().get(&db) {
+            Some(definition) if !definition.links.is_empty() => definition.strategy,
+            _ if self.feature_level() >= FeatureLevel::V6 => Strategy::Elements,
+            _ => Strategy::Values,
+        }
     }
 
     fn reports(&self) -> &Reports {

@@ -63,7 +63,7 @@ const REGION: &[Row] = &[
     ),
     Row::help("region|help", "7.4.0"),
     definition("region|link", -4).docs(
-        "region addresses [EXPEL seconds]",
+        "region addresses [EXPEL seconds] [STRATEGY name]",
         "Adds or changes a link, without contacting the other region.",
     ),
     definition("region|nocounters", 2).docs(

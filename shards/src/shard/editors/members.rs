@@ -21,18 +21,23 @@ use std::ops::Range;
 
 impl Shard {
     /// Modifies a large set, or a large hash without field TTLs, in place. See
-    /// [`Shard::change_large`].
+    /// [`Shard::change_large`]. `names` are the elements that `change` sets.
     #[inline]
-    pub(crate) fn change_members<R>(
+    pub(crate) fn change_members<'n, R>(
         &mut self,
         db: Db,
         key: &Key<'_>,
         found: Option<(Place, Handle)>,
-        kind: Kind,
+        (kind, names): (Kind, impl Iterator<Item = &'n [u8]>),
         now: u64,
         change: impl FnOnce(&mut Members, &mut Heap) -> (R, bool),
     ) -> Option<R> {
         let handle = found.map(|(_, handle)| handle);
+        if self.captures_elements(db)
+            && handle.is_some_and(|handle| self.record(handle).tag() == Tag::large(kind))
+        {
+            names.for_each(|name| self.capture_element(db, key, (kind, name), now));
+        }
         self.change_large(db, key, handle, Tag::large(kind), now, |large, heap| {
             change(large.members_mut(), heap)
         })
@@ -165,6 +170,7 @@ impl<'s, 'k> Editor<'s, 'k> {
 
     /// Adds a member to a set. Returns whether it is new; if not, nothing changes.
     pub(crate) fn add(&mut self, member: &[u8]) -> bool {
+        self.capture(member);
         let is_new = match self.pack() {
             None => self
                 .members()
@@ -191,6 +197,7 @@ impl<'s, 'k> Editor<'s, 'k> {
 
     /// Sets a hash field. Returns whether it is new.
     pub(crate) fn set(&mut self, field: &[u8], value: &[u8]) -> bool {
+        self.capture(field);
         let is_new = match self.pack() {
             None => self.put_large(field, value),
             Some(pack) => {
@@ -220,6 +227,12 @@ impl<'s, 'k> Editor<'s, 'k> {
 
     /// Removes a member. Returns whether it existed.
     pub(crate) fn remove(&mut self, member: &[u8]) -> bool {
+        // Another region may hold a key that was evicted here.
+        if self.shard.captures_elements(self.db)
+            && (matches!(self.state, State::Absent) || self.get(member).is_some())
+        {
+            self.capture(member);
+        }
         let was_there = match self.pack() {
             None => self
                 .members()
@@ -260,14 +273,20 @@ impl<'s, 'k> Editor<'s, 'k> {
             let mut rng = self.shard.rng.clone();
             let mut sampling = Sampling::new(count, self.elements().len());
             let mut rest = Vec::new();
+            let captures = self.shard.captures_elements(self.db);
+            let mut removed = Vec::new();
             varint::put((self.elements().len() - count) as u64, &mut rest);
             self.elements().visit_members(|member| {
                 if sampling.takes_next(&mut rng) {
+                    if captures {
+                        removed.push(member.text().to_vec());
+                    }
                     member.read(&mut *taken)
                 } else {
                     compact::put(member, &mut rest)
                 }
             });
+            removed.iter().for_each(|member| self.capture(member));
             self.state = State::Packed(Packed::copy(&rest));
             self.shard.rng = rng;
             self.has_changed |= count > 0;
@@ -304,6 +323,15 @@ impl<'s, 'k> Editor<'s, 'k> {
                 };
                 shard.close_as_large(db, &key, kind, large, now);
             }
+        }
+    }
+
+    /// Call it before an element changes.
+    #[inline]
+    fn capture(&mut self, name: &[u8]) {
+        if self.shard.captures_elements(self.db) {
+            self.shard
+                .capture_element(self.db, &self.key, (self.kind, name), self.now);
         }
     }
 

@@ -1,7 +1,9 @@
 //! Edits a sorted set in either encoding.
 
+use crate::change_index::{CAPTURED_ELEMENTS_MAX, score_increment};
 use crate::collection::compact::{self, Compact, Layout, write_varint};
 use crate::collection::element::{Element, Needle};
+use crate::collection::order::Direction;
 use crate::collection::pack::{Pack, Packer, SCORE_BYTES};
 use crate::collection::ranked::{Ranked, ScoredLookup};
 use crate::collection::sorted_set::{Point, SortedSet};
@@ -22,6 +24,7 @@ pub(crate) struct SortedSetEdit<'s, 'k> {
     now: u64,
     form: Form,
     changed: bool,
+    is_increment: bool,
 }
 
 enum Form {
@@ -57,6 +60,7 @@ impl<'s, 'k> SortedSetEdit<'s, 'k> {
             now,
             form,
             changed: false,
+            is_increment: false,
         })
     }
 
@@ -67,6 +71,12 @@ impl<'s, 'k> SortedSetEdit<'s, 'k> {
             Form::Large(open) => SortedSet::of(self.shard.view_of_large(open.id)),
             Form::Grown(ranked) => SortedSet::Large(ranked, &self.shard.heap),
         }
+    }
+
+    /// Sets whether updates add to a score, and so add up with those of other regions.
+    #[inline]
+    pub(crate) fn set_increments(&mut self, is_increment: bool) {
+        self.is_increment = is_increment;
     }
 
     /// Sets a member's score to the result of `decide`, which receives the current score, if any.
@@ -86,6 +96,15 @@ impl<'s, 'k> SortedSetEdit<'s, 'k> {
         };
         let before = found.map_or_else(|| self.view().score(member), |found| found.score);
         let after = decide(before)?;
+        if self.shard.captures_elements(self.db)
+            && let Some(after) = after
+        {
+            let delta = score_increment(before.unwrap_or(0.0), after);
+            if let Some(delta) = delta.filter(|_| self.is_increment) {
+                self.shard.announce_increment(self.db, delta);
+            }
+            self.capture(member);
+        }
         if let Some(score) = after.filter(|score| before != Some(*score)) {
             self.set(member, found, before.is_some(), score);
         }
@@ -122,6 +141,12 @@ impl<'s, 'k> SortedSetEdit<'s, 'k> {
 
     /// Removes a member. Returns whether it existed.
     pub(crate) fn remove(&mut self, member: &[u8]) -> bool {
+        // Another region may hold a key that was evicted here.
+        if self.shard.captures_elements(self.db)
+            && (self.view().len() == 0 || self.view().score(member).is_some())
+        {
+            self.capture(member);
+        }
         let removed = if let Form::Packed(bytes) = &mut self.form {
             cut_member(bytes, member)
         } else {
@@ -134,6 +159,15 @@ impl<'s, 'k> SortedSetEdit<'s, 'k> {
 
     /// Removes the members in a range of ranks, all of which must exist.
     pub(crate) fn remove_places(&mut self, places: Range<usize>) {
+        // Without the names, the change index takes this for a write of the whole key.
+        if self.shard.captures_elements(self.db) && places.len() <= CAPTURED_ELEMENTS_MAX {
+            let mut members = Vec::new();
+            self.view()
+                .visit(places.clone(), Direction::Up, &mut |member, _| {
+                    members.push(member.to_vec());
+                });
+            members.iter().for_each(|member| self.capture(member));
+        }
         self.changed |= !places.is_empty();
         if let Form::Packed(bytes) = &mut self.form {
             return cut_places(bytes, places);
@@ -180,6 +214,11 @@ impl<'s, 'k> SortedSetEdit<'s, 'k> {
                 );
             }
         }
+    }
+
+    fn capture(&mut self, member: &[u8]) {
+        self.shard
+            .capture_element(self.db, &self.key, (Kind::SortedSet, member), self.now);
     }
 
     /// The large form and its heap. The set must not be packed.

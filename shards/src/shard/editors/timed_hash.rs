@@ -116,6 +116,10 @@ impl<'s, 'k> TimedEditor<'s, 'k> {
     /// Sets a field's value and expiry time, which must be in the future. Returns whether the field
     /// is new.
     pub(crate) fn set(&mut self, name: &[u8], value: &[u8], deadline: Option<Deadline>) -> bool {
+        if self.shard.captures_elements(self.db) {
+            self.shard
+                .capture_element(self.db, &self.key, (Kind::Hash, name), self.now);
+        }
         self.has_changed = true;
         if let State::Packed(packed) = &mut self.state {
             let pack = packed.compact();
@@ -171,6 +175,10 @@ impl<'s, 'k> TimedEditor<'s, 'k> {
                 members.remove(heap, name)
             }
         };
+        if was_there && self.shard.captures_elements(self.db) {
+            self.shard
+                .capture_element(self.db, &self.key, (Kind::Hash, name), self.now);
+        }
         self.has_changed |= was_there;
         was_there
     }

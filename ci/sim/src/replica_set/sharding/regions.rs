@@ -20,7 +20,8 @@ use std::collections::BTreeSet;
 
 /// The groups of each region.
 const REGIONS: [&[u16]; 3] = [&[0, 1], &[2], &[3]];
-/// The second linked database has a small quota of keys.
+/// The first linked database merges elements. The second sends whole values, and has a small quota
+/// of keys.
 const DB: u16 = 1;
 const EVICTING_DB: u16 = 2;
 const ROUNDS: usize = 6;
@@ -57,7 +58,7 @@ pub(in crate::replica_set) fn choose(
         .filter(|op| op.args[0] == "SETNX")
         .collect();
     let recent = unique.iter().rev().nth(rng.below(6) as usize);
-    let (db, line) = match (rng.below(24), recent) {
+    let (db, line) = match (rng.below(30), recent) {
         (0..2, Some(op)) => (op.db, format!("DEL {}", op.args[1])),
         (2..5, Some(op)) => (op.db, format!("GET {}", op.args[1])),
         (0..9, _) => (db, format!("SETNX once{{{tag}}}{number} value")),
@@ -75,6 +76,10 @@ pub(in crate::replica_set) fn choose(
             format!("MSET {x} {number} key{} {number}", rng.below(3)),
         ),
         (18, _) => (db, format!("HSET hash{{{tag}}} {x} {number}")),
+        (24, _) => (db, format!("HDEL hash{{{tag}}} {x}")),
+        (25..28, _) => (DB, format!("HINCRBY tally{{{tag}}} N 1")),
+        (28, _) => (DB, format!("ZINCRBY board{{{tag}}} {number} {x}")),
+        (29, _) => (db, format!("PEXPIRE {x} {}", 1 + rng.below(900))),
         (19..22, _) => {
             let kind = ["MULTI", "EVAL", "EVAL UNDECLARED"][rng.below(3) as usize];
             return (
@@ -179,13 +184,11 @@ impl Cluster {
             .enumerate()
             .filter(|(other, _)| *other != region)
         {
-            let line = format!(
-                "REGION LINK r{other} {}",
-                Vec::from_iter(nodes.map(peer_address)).join(",")
-            );
-            [DB, EVICTING_DB]
-                .into_iter()
-                .try_for_each(|db| self.command(group, db, &line))?;
+            let addresses = Vec::from_iter(nodes.map(peer_address)).join(",");
+            for (db, strategy) in [(DB, "elements"), (EVICTING_DB, "values")] {
+                let line = format!("REGION LINK r{other} {addresses} STRATEGY {strategy}");
+                self.command(group, db, &line)?;
+            }
         }
         Ok(())
     }
@@ -358,13 +361,13 @@ impl Cluster {
             .collect::<BTreeSet<_>>()
         {
             let read = |shard: &Shard| {
-                Some(
-                    shard
-                        .peek_key(Db(db), &shard.key(key.as_bytes()), later_ms)?
-                        .value
-                        .escape_ascii()
-                        .to_string(),
-                )
+                let key = shard.key(key.as_bytes());
+                let found = shard.peek_key(Db(db), &key, later_ms)?;
+                // The regions may store the same elements in different orders.
+                Some(match shard.type_name(Db(db), &key, later_ms) {
+                    Some("string") => found.value.escape_ascii().to_string(),
+                    _ => format!("{:x}", shard.digest_of_value(Db(db), &key, later_ms)),
+                })
             };
             let values = REGIONS.map(|groups| self.shards_of(groups).find_map(read));
             let distinct: BTreeSet<_> = values

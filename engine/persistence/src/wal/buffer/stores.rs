@@ -4,8 +4,9 @@ use super::WalBuffer;
 use config::durability::Level;
 use shards::partitions::{Change, PARTITIONS_DB};
 use shards::stores::{StoreId, partition_of};
-use shards::wal::{Body, Entry, PARTITION_ALL};
-use shards::{Db, PartitionId, Shard};
+use shards::wal::{Body, Entry, PARTITION_ALL, Words};
+use shards::{Db, Key, PartitionId, Shard};
+use wire::Args;
 
 impl WalBuffer {
     /// Appends a step of a partition's move.
@@ -33,6 +34,19 @@ impl WalBuffer {
             .effects()
             .iter()
             .for_each(|(id, effects)| self.record_store(id, partition_of(id), effects, now));
+    }
+
+    /// Appends a command with which the change index has edited a key.
+    #[doc(hidden)]
+    pub fn record_edit(&mut self, db: Db, key: &Key<'_>, args: Args<'_>, now: u64) {
+        if self.is_on() && self.policy.level(db) != Level::None {
+            let mut words = std::mem::take(&mut self.words);
+            let body = Body::Command(Words::write(args, &mut words));
+            self.append(key.partition().0, db, now, body, false);
+            self.words = words;
+            self.note_key(key);
+            self.close_if_large();
+        }
     }
 
     /// Appends one transaction of a store.
