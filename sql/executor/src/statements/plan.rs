@@ -281,6 +281,18 @@ impl Plan {
         Ok(())
     }
 
+    /// Call after a successful run. A short insert that has made no request then needs none just
+    /// to check the catalog, if the transaction has guarded its tables. PostgreSQL does not notice
+    /// other DDL either while a transaction takes no new table lock.
+    pub(crate) fn trust_catalog_after_insert(&self, context: &Context) {
+        if self.is_short && matches!(self.operation, Operation::Insert(_)) {
+            let relations = self.accesses.iter().map(|access| access.relation);
+            let descriptors = relations.map(|oid| layout::catalog_key(record::TABLE, oid));
+            context.transaction().expect_point_access();
+            context.transaction().trust_catalog_if_guarded(descriptors);
+        }
+    }
+
     /// The input of `CALL`.
     pub(crate) async fn arguments(&self, context: &Context) -> Result<Row> {
         Ok(self

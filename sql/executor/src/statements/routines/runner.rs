@@ -443,6 +443,7 @@ impl Interpreter<'_> {
                     }
                     _ if is_first && let Some(assuming) = plan.start_assuming(&context) => {
                         let outcome = plan.run_assuming(&context).await?;
+                        plan.trust_catalog_after_insert(&context);
                         plan.confirmed(assuming.confirm().await)?;
                         outcome
                     }
@@ -461,7 +462,11 @@ impl Interpreter<'_> {
                         is_complete = true;
                         run_to_end(&plan, &context).await?
                     }
-                    _ => plan.run(&context).await?,
+                    _ => {
+                        let outcome = plan.run(&context).await?;
+                        plan.trust_catalog_after_insert(&context);
+                        outcome
+                    }
                 }
             }
             Statement::Transaction(TransactionControl::Concurrently(_, command)) => {
