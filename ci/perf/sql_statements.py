@@ -21,6 +21,7 @@ SCHEMA = f"""CREATE TABLE author (id serial PRIMARY KEY, email text UNIQUE, name
     CREATE TABLE post (id serial PRIMARY KEY, author int REFERENCES author, title text);
     CREATE INDEX ON post (author, id);
     CREATE TABLE event (id int PRIMARY KEY, note text);
+    CREATE TABLE journal (id int, note text);
     INSERT INTO author (email, name) SELECT n || '@example.com', 'Author ' || n FROM generate_series(1, {ROWS}) n;
     INSERT INTO post (author, title) SELECT id, 'Post ' || n FROM generate_series(1, 8) n, author;
     ANALYZE"""
@@ -39,7 +40,7 @@ class Workload:
 
 
 def loop(title: str, statement: str, before: str = "") -> Workload:
-    block = f"DO $$ DECLARE found text; BEGIN {before} FOR n IN 1..{LOOP_STEPS} LOOP {statement}; END LOOP; END $$"
+    block = f"{before}DO $$ DECLARE found text; BEGIN FOR n IN 1..{LOOP_STEPS} LOOP {statement}; END LOOP; END $$"
     return Workload(title, block, clients=1, executions=1, steps=LOOP_STEPS)
 
 
@@ -50,7 +51,8 @@ WORKLOADS = {
     "join": Workload("Five-row join", LAST_POSTS, 16, 16_000),
     "insert": Workload("Insert with `serial` and a foreign key", "INSERT INTO post (author, title) VALUES (:id, 'New')", 16, 16_000),
     "read_loop": loop("PL/pgSQL loop of point reads", "SELECT name INTO found FROM author WHERE id = n"),
-    "insert_loop": loop("PL/pgSQL loop of inserts", "INSERT INTO event VALUES (n, 'note')", before="TRUNCATE event;"),
+    "insert_loop": loop("PL/pgSQL loop of inserts", "INSERT INTO event VALUES (n, 'note')", before="TRUNCATE event;\n"),
+    "append_loop": loop("The same without a unique index", "INSERT INTO journal VALUES (n, 'note')"),
 }
 
 

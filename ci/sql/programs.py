@@ -118,6 +118,15 @@ class Programs(unittest.TestCase):
             with self.subTest(sql=sql), self.ours.transaction(force_rollback=True):
                 self.assertEqual(self.requests(partial(self.ours.execute, sql)), 1)
 
+    def test_a_routine_sends_no_request_for_an_insert_that_needs_no_lock(self) -> None:
+        self.ours.execute("CREATE TABLE staging (id int PRIMARY KEY); CREATE TABLE journal (id int)")
+        for before, table in (("TRUNCATE staging;", "staging"), ("", "journal")):
+            with self.subTest(table=table):
+                block = f"DO $$ BEGIN {before} FOR n IN 1..200 LOOP INSERT INTO {table} VALUES (n); END LOOP; END $$"
+                self.assertLess(self.requests(partial(self.ours.execute, block)), 30)
+        self.assertEqual(outcome(self.ours, "SELECT count(*) FROM staging UNION ALL SELECT count(*) FROM journal"), [(200,), (2800,)])
+        self.assertEqual(outcome(self.ours, "DO $$ BEGIN TRUNCATE staging; FOR n IN 1..9 LOOP INSERT INTO staging VALUES (n % 8); END LOOP; END $$"), "23505")
+
     def test_random_statements_agree(self) -> None:
         modes = ["", "SET enable_programs = off", "SET plan_cache_mode = force_generic_plan"]
         for seed in range(3 if QUICK else 60):
