@@ -1,6 +1,7 @@
 //! The message loop of an authenticated connection, and the simple query protocol.
 
 mod extended;
+mod names;
 mod results;
 mod rewind;
 
@@ -11,6 +12,7 @@ use crate::transcode;
 use crate::wire::{Body, MESSAGE_BYTES_MAX, Wire, violation};
 use bytes::Bytes;
 use futures::FutureExt;
+use names::Names;
 use pgwire::messages::response::{
     CommandComplete, EmptyQueryResponse, NotificationResponse, ReadyForQuery, TransactionStatus,
 };
@@ -21,7 +23,6 @@ use sql_executor::internal::{
     Events, Outcome, Parsed, Status, leave_io_thread, return_to_io_thread,
 };
 use sql_types::{Budget, Error, Result, sqlstate};
-use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
 use std::time::Instant;
 
@@ -36,8 +37,8 @@ struct Connection {
     wire: Wire,
     client: Client,
     events: Events,
-    statements: BTreeMap<String, extended::Statement>,
-    portals: BTreeMap<String, extended::Portal>,
+    statements: Names<extended::Statement>,
+    portals: Names<extended::Portal>,
     rewind: Rewind,
 }
 
@@ -46,8 +47,8 @@ pub(crate) async fn serve(wire: Wire, client: Client) {
         wire,
         events: client.session.events(),
         client,
-        statements: BTreeMap::new(),
-        portals: BTreeMap::new(),
+        statements: Names::new(&extended::STATEMENTS),
+        portals: Names::new(&extended::PORTALS),
         rewind: Rewind::default(),
     };
     let result = AssertUnwindSafe(connection.run()).catch_unwind().await;

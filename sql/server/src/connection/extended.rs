@@ -1,5 +1,6 @@
 //! The extended query protocol: prepared statements and portals.
 
+use super::names::Kind;
 use super::results::Formats;
 use super::{Connection, row_tag};
 use crate::wire::{Body, decode_value, environment, violation};
@@ -11,12 +12,20 @@ use sql_executor::internal::{
     Outcome, Prepared, Row, Rows, Session, Status, is_plain_parameter, leave_io_thread,
 };
 use sql_types::internal::{Budget, Datum, Error, Result, Type, TypeArena, sqlstate};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Instant;
 
-const STATEMENTS_MAX: usize = 16_384;
-const PORTALS_MAX: usize = 1024;
+pub(super) const STATEMENTS: Kind = Kind {
+    noun: "prepared statement",
+    duplicate_code: sqlstate::DUPLICATE_PREPARED_STATEMENT,
+    count_max: 16_384,
+};
+pub(super) const PORTALS: Kind = Kind {
+    noun: "portal",
+    duplicate_code: sqlstate::DUPLICATE_CURSOR,
+    count_max: 1024,
+};
 const SYNC_MESSAGE: &[u8] = b"S\0\0\0\x04";
 
 #[derive(Clone)]
@@ -62,13 +71,7 @@ impl Connection {
                 None
             });
         }
-        reserve_name(
-            &mut self.statements,
-            name,
-            "prepared statement",
-            sqlstate::DUPLICATE_PREPARED_STATEMENT,
-            STATEMENTS_MAX,
-        )?;
+        self.statements.reserve(name)?;
         let session = &mut self.client.session;
         let unchecked = || session.prepare_unchecked(sql, &types);
         let prepared = match self.rewind.prepare(name, message, &self.wire, unchecked) {
@@ -83,11 +86,10 @@ impl Connection {
                         .session
                         .list_statement(name, sql.clone(), &prepared, false);
                 }
-                self.statements
-                    .insert(name.to_owned(), Statement { sql, prepared })
+                self.statements.insert(name, Statement { sql, prepared });
             }
             Err(error) => return self.client.audit(sql, Err(error)).await.map(drop),
-        };
+        }
         self.wire.send(&ParseComplete::new())
     }
 
@@ -109,13 +111,7 @@ impl Connection {
                 types.len()
             )));
         }
-        reserve_name(
-            &mut self.portals,
-            name,
-            "portal",
-            sqlstate::DUPLICATE_CURSOR,
-            PORTALS_MAX,
-        )?;
+        self.portals.reserve(name)?;
         let is_plain = |index: usize| {
             values[index]
                 .is_none_or(|value| is_plain_parameter(types[index], value, input.is_binary(index)))
@@ -141,7 +137,7 @@ impl Connection {
         });
         let state = State::Bound(parameters.collect::<Result<_>>()?);
         self.portals.insert(
-            name.to_owned(),
+            name,
             Portal {
                 statement,
                 formats,
@@ -182,10 +178,7 @@ impl Connection {
         let name = body.text()?;
         let limit = usize::try_from(body.i32()?).ok().filter(|limit| *limit > 0);
         body.finish()?;
-        let (name, mut portal) = self
-            .portals
-            .remove_entry(name)
-            .ok_or_else(|| no_portal(name))?;
+        let mut portal = self.portals.remove(name).ok_or_else(|| no_portal(name))?;
         match &mut portal.state {
             State::Bound(parameters) => {
                 let parameters = std::mem::take(parameters);
@@ -321,30 +314,6 @@ impl Connection {
             self.complete(Some(row_tag(command, count)))
         }
     }
-}
-
-/// Checks that `name` can be added. The unnamed statement or portal is replaced.
-fn reserve_name<T>(
-    names: &mut BTreeMap<String, T>,
-    name: &str,
-    what: &str,
-    duplicate: &'static str,
-    max: usize,
-) -> Result<()> {
-    if name.is_empty() {
-        names.remove(name);
-    } else if names.contains_key(name) {
-        return Err(Error::new(
-            duplicate,
-            format!("{what} \"{name}\" already exists"),
-        ));
-    } else if names.len() >= max {
-        return Err(Error::new(
-            sqlstate::PROGRAM_LIMIT_EXCEEDED,
-            format!("a session has at most {max} {what}s"),
-        ));
-    }
-    Ok(())
 }
 
 fn no_portal(name: &str) -> Error {
