@@ -173,6 +173,21 @@ impl Wire {
             self.output.truncate(start);
             Error::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, error.to_string())
         })?;
+        self.transcode_from(start)
+    }
+
+    /// Sends a short message whose body `encode` writes in place, which saves building it first.
+    pub(crate) fn send_with(&mut self, kind: u8, encode: impl FnOnce(&mut BytesMut)) -> Result<()> {
+        let start = self.output.len();
+        self.output.extend_from_slice(&[kind, 0, 0, 0, 0]);
+        encode(&mut self.output);
+        let len = (self.output.len() - start - 1) as u32;
+        self.output[start + 1..start + 5].copy_from_slice(&len.to_be_bytes());
+        self.transcode_from(start)
+    }
+
+    /// Converts the last message, which begins at `start`, to the client's encoding.
+    fn transcode_from(&mut self, start: usize) -> Result<()> {
         let Some(charset) = self.charset else {
             return Ok(());
         };

@@ -4,11 +4,12 @@ use super::Connection;
 use crate::copy::{Decoder, Direction, Encoder, Layout};
 use crate::transcode;
 use crate::wire::{Body, encode_row, environment, violation};
+use bytes::BufMut;
 use pgwire::messages::copy::{
     CopyDone, CopyInResponse, CopyOutResponse, MESSAGE_TYPE_BYTE_COPY_DATA,
 };
 use pgwire::messages::data::{
-    FieldDescription, MESSAGE_TYPE_BYTE_DATA_ROW, NoData, RowDescription,
+    MESSAGE_TYPE_BYTE_DATA_ROW, MESSAGE_TYPE_BYTE_ROW_DESCRITION, NoData,
 };
 use sql_executor::internal::{CopyIn, CopyOptions, Outcome, Rows};
 use sql_planner::OutputColumn;
@@ -96,30 +97,21 @@ impl Connection {
         let Some(columns) = columns else {
             return self.wire.send(&NoData::new());
         };
-        let fields = columns.iter().enumerate().map(
-            |(
-                index,
-                OutputColumn {
-                    name,
-                    ty,
-                    typmod,
-                    origin,
-                    ..
-                },
-            )| {
-                let (table, column) = origin.unwrap_or_default();
-                FieldDescription::new(
-                    name.clone(),
-                    table as i32,
-                    column,
-                    ty.oid(),
-                    ty.size(),
-                    *typmod,
-                    formats.is_binary(index).into(),
-                )
-            },
-        );
-        self.wire.send(&RowDescription::new(fields.collect()))
+        self.wire
+            .send_with(MESSAGE_TYPE_BYTE_ROW_DESCRITION, |body| {
+                body.put_u16(columns.len() as u16);
+                for (index, column) in columns.iter().enumerate() {
+                    let (table, number) = column.origin.unwrap_or_default();
+                    body.extend_from_slice(column.name.as_bytes());
+                    body.put_u8(0);
+                    body.put_u32(table);
+                    body.put_i16(number);
+                    body.put_u32(column.ty.oid());
+                    body.put_i16(column.ty.size());
+                    body.put_i32(column.typmod);
+                    body.put_i16(formats.is_binary(index).into());
+                }
+            })
     }
 
     pub(super) async fn send_rows(
