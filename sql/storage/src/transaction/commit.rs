@@ -67,11 +67,11 @@ impl Transaction {
             return Err(error);
         }
 
-        let writes = take(&mut self.open_state()?.writes);
-        let result = if !writes.is_empty() {
-            Box::pin(self.commit_writes(writes, check)).await
-        } else {
+        let result = if self.open_state()?.writes.is_empty() {
             self.commit_without_writes().await
+        } else {
+            let writes = take(&mut self.state().writes);
+            Box::pin(self.commit_writes(writes, check)).await
         };
 
         // After a success, this only releases the locks in the stores that were not written.
