@@ -99,6 +99,15 @@ impl Indexes {
             || self.next_busy().is_some()
     }
 
+    /// Whether the current catalog has no index, and nothing of a dropped one is left.
+    #[inline]
+    pub(crate) fn is_unused(&self, catalog: &SharedCatalog) -> bool {
+        self.local.is_empty()
+            && self.garbage.is_empty()
+            && !self.graphs.is_busy()
+            && self.has_catalog(catalog)
+    }
+
     pub(crate) fn has_catalog(&self, catalog: &SharedCatalog) -> bool {
         self.version == catalog.version()
     }

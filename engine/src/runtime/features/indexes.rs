@@ -139,14 +139,22 @@ impl<K: Kernel> Core<K> {
     #[inline]
     pub(crate) fn has_index_work(&self) -> bool {
         self.shared.catalog.version() != 0
+            && !self.may_skip_indexes()
             && self.transfer.is_available()
             && self.indexes.has_work(&self.executor.shard)
     }
 
     #[inline]
     pub(crate) fn poll_indexes(&mut self) {
-        if self.shared.catalog.version() != 0 {
+        if self.shared.catalog.version() != 0 && !self.may_skip_indexes() {
             self.advance_indexes();
         }
+    }
+
+    /// The catalog also holds sinks and links, which must not make every iteration poll for indexes
+    /// that do not exist. The iteration of a periodic tick is not quiet, and does any cleanup.
+    #[inline]
+    fn may_skip_indexes(&self) -> bool {
+        self.timers.is_quiet(self.now.monotonic) && self.indexes.is_unused(&self.shared.catalog)
     }
 }

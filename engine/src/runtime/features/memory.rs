@@ -263,7 +263,10 @@ impl<K: Kernel> Core<K> {
     /// Runs before and after the requests of an iteration.
     #[inline]
     pub(crate) fn check_memory(&mut self) {
-        if self.executor.quotas.rule_writes() {
+        // Under rules, every write ends the quiet, so a quiet iteration has created no debt.
+        let may_have_debt =
+            || !self.timers.is_quiet(self.now.monotonic) || self.executor.shard.has_quota_debt();
+        if self.executor.quotas.rule_writes() && may_have_debt() {
             self.balance_quotas();
         }
         let has_news =
