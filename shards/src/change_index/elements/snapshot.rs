@@ -29,7 +29,7 @@ impl Partition<'_> {
         version: Version,
     ) {
         self.remove_parts_before(key, Some(version));
-        let fits = self.restore(keys, key, record, included);
+        let fits = self.restore(keys, key, record, included, None);
         let has_survived = record.is_none() && keys.raw_record(key).is_some();
         if !fits || has_survived {
             // With these changes in another order, a region may get another type or expiry time.
@@ -57,7 +57,7 @@ impl Partition<'_> {
             }
             return;
         }
-        self.restore(keys, key, Some(record), included);
+        self.restore(keys, key, Some(record), included, Some(sender));
         if !route.hops.may_be_circular() {
             self.push_part(key, &Part::Snapshot, Some(version), route, Reach::Part);
         }
@@ -79,7 +79,7 @@ impl Partition<'_> {
         {
             return;
         }
-        self.restore(keys, key, Some(record), included);
+        self.restore(keys, key, Some(record), included, None);
         // With further links, this snapshot may supersede one that is on its way from the sender's
         // side, so the sender needs it too.
         let mut route = Route::default();
@@ -101,11 +101,12 @@ impl Partition<'_> {
         key: &Key<'_>,
         record: Option<Record<'_>>,
         included: &Included,
+        snapshot_sender: Option<&Sender>,
     ) -> bool {
         if let Some(request) = self.key_part(key, REQUEST) {
             self.remove_part(key, &request);
         }
-        let overlays = self.overlays(keys, key, included);
+        let overlays = self.overlays(keys, key, included, snapshot_sender);
         let deadline = match self.key_part(key, EXPIRY) {
             Some(row) => row.part.deadline(),
             // What survives a delete keeps its expiry time.
@@ -154,6 +155,7 @@ impl Partition<'_> {
         keys: &impl Keys,
         key: &Key<'_>,
         included: &Included,
+        snapshot_sender: Option<&Sender>,
     ) -> Vec<(Element, Overlay)> {
         let mut overlays = BTreeMap::new();
         // These will be added when they arrive.
@@ -167,6 +169,9 @@ impl Partition<'_> {
         rows.sort_unstable_by_key(|row| row.change.sequence);
         for Row { change, part } in rows {
             match part {
+                // The sender may have increments on top of it that were evicted here.
+                Part::Assignment(..)
+                    if snapshot_sender.is_some_and(|sender| sender.has_seen(&change)) => {}
                 Part::Assignment(element, assigned, _) => {
                     let content = match assigned {
                         Assigned::Removed => None,

@@ -244,7 +244,7 @@ fn regions_converge_when_keys_expire() {
 
 #[test]
 fn the_regions_that_have_not_evicted_a_key_agree() {
-    for seed in seeds().chain([418, 513]) {
+    for seed in seeds().chain([233, 418, 513]) {
         let keys = run_disturbed(seed, |world, rng, region, key| {
             if rng.below(12) == 0 {
                 world.evict_all(region);
