@@ -151,7 +151,8 @@ class Worker:
         if not self.groups:
             steps.append(([["MGET", key, other]], [old, other_old], {}))
             steps.append(([["COPY", key, other]], int(bool(old and not other_old)), {other: other_old or old}))
-            steps.append(([["MSETNX", key, new, other, new]], *((0, {}) if old or other_old else (1, {key: new, other: new}))))
+            created: dict[str, Value] = {} if old or other_old else {key: new, other: new}
+            steps.append(([["MSETNX", key, new, other, new]], int(bool(created)), created))
         return self.rng.choice(steps)
 
     def on_counter(self) -> Step:

@@ -62,7 +62,7 @@ def waiting(server: Server) -> int:
 
 @contextlib.contextmanager
 def cache(database: Database, *server_flags: str, **flags: object) -> Iterator[tuple[Server, ReadThrough]]:
-    with corewheel(*server_flags) as server, ReadThrough(database, server, **{"load_timeout_ms": 60_000} | flags) as sink:
+    with corewheel(*server_flags) as server, ReadThrough(database, server, "k:", **{"load_timeout_ms": 60_000} | flags) as sink:
         sink.wait_log()
         yield server, sink
 
@@ -165,6 +165,12 @@ def errors_are_never_absence() -> None:
             assert error_of(server, *command.split()).startswith("TRYAGAIN the key is not in memory"), command
         assert "TRYAGAIN" in exchange(client, "MULTI; SET {a} 1; INCR k:{a}; EXEC")[-1]
         wait_for("a connector that counts as down", lambda: "is not running" in error_of(server, "GET", "k:{a}"))
+        # A request that has waited for a script starts its load during a retry of the waiters.
+        with server.client() as scripted:
+            scripted.send(resp.encode(["EVAL", "local t = os.clock() while os.clock() - t < 0.5 do end", 1, "{a}"]))
+            for _ in range(200):
+                assert client.call("GET", "k:{a}").startswith("TRYAGAIN")
+            assert scripted.value() is None
         # These need no row.
         assert exchange(client, "GET {a}; SET k:{b} 5; DEL k:{b}; GET k:{b}; SELECT 1; GET k:{a}") == [None, b"OK", 1, None, b"OK", None]
         sink.start()
@@ -222,8 +228,13 @@ def access() -> None:
 def model_with_kills(source: Source) -> None:
     """The short form of full/read_through.py."""
     with cache(source, "--maxmemory", "4mb", "--maxmemory-policy", "allkeys-lru", load_timeout_ms=3000) as (server, sink):
+
+        def crash_connector() -> None:
+            sink.stop(signal.SIGKILL)
+            sink.start()
+
         with modelled(source, [Worker(name, [server], 4 << 20, seed=1) for name in range(2)]) as advance:
-            for fault in (lambda: (sink.stop(signal.SIGKILL), sink.start()), source.restart, lambda: crash(server)):
+            for fault in (crash_connector, source.restart, lambda: crash(server)):
                 advance(50)
                 fault()
             advance(100)

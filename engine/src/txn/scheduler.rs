@@ -126,7 +126,11 @@ impl<K: Kernel> Core<K> {
             // Blocked clients that a lock has kept from their keys go first.
             self.resume_blocked();
             waiters.into_iter().for_each(|task| self.schedule(task));
-            self.executor.shard.end_load_retry();
+            // A load can start and fail within a pass. Its waiter sees that only in the next one,
+            // and would otherwise start it again forever.
+            if !self.executor.holds.needs_retry() {
+                self.executor.shard.end_load_retry();
+            }
         }
     }
 }
