@@ -125,7 +125,8 @@ class Programs(unittest.TestCase):
                 block = f"DO $$ BEGIN {before} FOR n IN 1..200 LOOP INSERT INTO {table} VALUES (n); END LOOP; END $$"
                 self.assertLess(self.requests(partial(self.ours.execute, block)), 30)
         self.assertEqual(outcome(self.ours, "SELECT count(*) FROM staging UNION ALL SELECT count(*) FROM journal"), [(200,), (2800,)])
-        self.assertEqual(outcome(self.ours, "DO $$ BEGIN TRUNCATE staging; FOR n IN 1..9 LOOP INSERT INTO staging VALUES (n % 8); END LOOP; END $$"), "23505")
+        duplicate = "DO $$ BEGIN TRUNCATE staging; FOR n IN 1..9 LOOP INSERT INTO staging VALUES (n % 8); END LOOP; END $$"
+        self.assertEqual(outcome(self.ours, duplicate), "23505")
 
     def test_random_statements_agree(self) -> None:
         modes = ["", "SET enable_programs = off", "SET plan_cache_mode = force_generic_plan"]
