@@ -49,6 +49,8 @@ pub(super) struct Sender {
     pub(super) source: u64,
     /// It had applied this partition's changes up to this sequence when it read the page.
     pub(super) acknowledged: u64,
+    /// Whether the page begins with changes that an earlier one has brought.
+    pub(super) is_repeating: bool,
 }
 
 /// What to do with a received change of a key that has a change here too.
@@ -157,7 +159,7 @@ impl Partition<'_> {
                 known.is_none_or(|known| known.version <= version),
                 "a key with a change never goes back to an older version"
             );
-            let value = (record, included);
+            let value = (record, included, sender);
             self.apply(keys, &key, value, version, route, known.is_some());
         }
     }
@@ -206,7 +208,7 @@ impl Partition<'_> {
         &mut self,
         keys: &mut impl Keys,
         key: &Key<'_>,
-        value: (Option<Record<'_>>, &Included),
+        value: (Option<Record<'_>>, &Included, &Sender),
         version: Version,
         route: Route,
         had_change: bool,
@@ -231,11 +233,11 @@ impl Partition<'_> {
         &mut self,
         keys: &mut impl Keys,
         key: &Key<'_>,
-        (record, included): (Option<Record<'_>>, &Included),
+        (record, included, sender): (Option<Record<'_>>, &Included, &Sender),
         version: Version,
     ) {
         if self.definition.merges_elements() {
-            return self.store_whole(keys, key, (record, included), version);
+            return self.store_whole(keys, key, (record, included), sender, version);
         }
         // The namespace may have had the other strategy until its last link was removed.
         self.remove_parts_before(key, None);
@@ -292,6 +294,7 @@ mod tests {
             origin,
             source: 7,
             acknowledged,
+            is_repeating: false,
         }
     }
 

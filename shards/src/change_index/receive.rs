@@ -46,6 +46,7 @@ impl Partition<'_> {
                 origin: page.origin,
                 source: before.source(peer.link),
                 acknowledged: page.acknowledged.sequence,
+                is_repeating: page.from.sequence < before.received.sequence,
             };
             progress.received =
                 self.apply_entries(keys, &sender, &entries, before.received, page.to, counts);

@@ -231,8 +231,8 @@ impl Partition<'_> {
             read_cost: 0,
             counts,
         };
-        let link = (progress.source(peer.link), &progress);
-        page.is_complete = self.add_changes(keys, link, &mut page.to, &mut builder);
+        let source = progress.source(peer.link);
+        page.is_complete = self.add_changes(keys, source, &mut page.to, &mut builder);
         self.state.read_through = self.state.read_through.max(page.to.sequence);
         self.add_copy(keys, &mut page.to, &mut builder);
         debug_assert!(
@@ -262,11 +262,12 @@ impl Partition<'_> {
     fn add_changes(
         &self,
         keys: &impl Keys,
-        (source, progress): (u64, &Progress),
+        source: u64,
         position: &mut Position,
         page: &mut PageBuilder<'_>,
     ) -> bool {
-        for (change, key) in self.changes_after(position.sequence) {
+        let page_start = position.sequence;
+        for (change, key) in self.changes_after(page_start) {
             if page.is_full() {
                 return false;
             }
@@ -284,11 +285,13 @@ impl Partition<'_> {
                 sequence: change.sequence,
                 version: change.version,
                 hops: change.route.hops,
-                is_snapshot: is_part && self.is_snapshot(&key, change.sequence),
+                is_snapshot: is_part
+                    && self.is_snapshot(&key, change.sequence)
+                    && keys.raw_record(&key).is_some(),
             };
             if !is_part || sent.is_snapshot {
                 self.add_entry(keys, &key, Some(sent), page);
-            } else if self.put_part(keys, &key, sent, (source, progress), &mut page.entries) {
+            } else if self.put_part(keys, &key, sent, (source, page_start), &mut page.entries) {
                 page.counts.sent += 1;
             }
         }

@@ -29,6 +29,10 @@ impl Partition<'_> {
         counts: &mut Counts,
     ) {
         if let Part::Request(_) = received.part {
+            if keys.raw_record(key).is_none() {
+                // The sender must stop waiting, because other regions may be waiting for it.
+                return self.push_message(key, &Part::Creation);
+            }
             return self.answer(keys, key, received.sender);
         }
         if !self.accepts(key, received, counts) {
@@ -152,7 +156,13 @@ impl Partition<'_> {
         content: Option<Content>,
     ) {
         match keys.raw_record(key).map(|record| record.is(element.kind)) {
-            Some(true) => return self.put_element(keys, key, element, content),
+            Some(true) => {
+                // The sender has lost this element, and may get only the others as parts.
+                if content.is_some() && received.sender_key.is_none() {
+                    self.answer(keys, key, received.sender);
+                }
+                return self.put_element(keys, key, element, content);
+            }
             Some(false) => return self.push_message(key, &Part::Snapshot),
             None => {}
         }
@@ -172,7 +182,7 @@ impl Partition<'_> {
             self.put_deadline(keys, key, deadline);
         }
         let has_lost_elements = self.parts_in(key, PRESENT_ELEMENTS).next().is_some();
-        if !sender_key.is_new || has_lost_elements {
+        if !sender_key.is_new || received.sender.is_repeating || has_lost_elements {
             self.push_message(key, &Part::Request(received.sender.source));
         }
     }

@@ -3,7 +3,6 @@
 use super::index::{CREATION, PRESENT_ELEMENTS, SNAPSHOT};
 use super::part::{Assigned, Included, Part, SenderKey};
 use crate::change_index::page::{EntryWriter, SentChange};
-use crate::change_index::rows::Progress;
 use crate::change_index::{Keys, Partition};
 use crate::key::Key;
 use crate::storage::record::{Kind, Record};
@@ -15,13 +14,14 @@ impl Partition<'_> {
             .is_some_and(|row| row.part == Part::Snapshot)
     }
 
-    /// Writes any other part for a link. Returns whether it concerns that link.
+    /// Writes a part that is sent without a value. Returns whether it concerns the link. The page
+    /// has the changes after `page_start`.
     pub(in crate::change_index) fn put_part(
         &self,
         keys: &impl Keys,
         key: &Key<'_>,
         change: SentChange,
-        (source, progress): (u64, &Progress),
+        (source, page_start): (u64, u64),
         entries: &mut EntryWriter<'_>,
     ) -> bool {
         let row = self.part_at(key, change.sequence);
@@ -29,6 +29,8 @@ impl Partition<'_> {
         let record = keys.raw_record(key);
         match &mut part {
             Part::Request(target) if *target != source => return false,
+            // The value is gone, so the receiver is asked to send its own to all regions instead.
+            Part::Snapshot => part = Part::Creation,
             Part::Assignment(element, assigned @ Assigned::Omitted, _)
                 if change.version.has_value && record.is_some() =>
             {
@@ -38,10 +40,11 @@ impl Partition<'_> {
             _ => {}
         }
         let sender_key = record.map(|record| SenderKey {
-            // With a snapshot, the key has older elements as well.
+            // The receiver may have evicted what an earlier page has brought. With a snapshot, the
+            // key has older elements as well.
             is_new: self
                 .key_part(key, CREATION)
-                .is_some_and(|row| row.change.sequence > progress.acknowledged.sequence)
+                .is_some_and(|row| row.change.sequence > page_start)
                 && self.key_part(key, SNAPSHOT).is_none(),
             deadline: record.deadline(),
         });

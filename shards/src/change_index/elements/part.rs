@@ -16,7 +16,7 @@ const EXACT_SCORE_MAX: f64 = (1u64 << 53) as f64;
 pub(in crate::change_index) enum Part {
     /// Sets or clears the key's expiry time.
     Expiry(Option<Deadline>),
-    /// The key was missing when an element was added.
+    /// The key was missing when an element was added, or when a snapshot of it was due.
     Creation,
     /// Asks one link, given by its source, for a [`Part::Snapshot`].
     Request(u64),

@@ -87,10 +87,11 @@ impl Partition<'_> {
     }
 
     fn record_creation(&mut self, key: &Key<'_>) {
-        // A delete that no link has read will be sent with the new value.
-        let is_sent_whole = self
-            .change_of(key)
-            .is_some_and(|change| change.sequence > self.state.read_through);
+        // A delete that no link has read will be sent with the new value, but not to where it came
+        // from.
+        let is_sent_whole = self.change_of(key).is_some_and(|change| {
+            change.sequence > self.state.read_through && change.route == Route::default()
+        });
         if !is_sent_whole {
             self.push_message(key, &Part::Creation);
         }

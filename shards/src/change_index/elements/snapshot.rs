@@ -26,12 +26,20 @@ impl Partition<'_> {
         keys: &mut impl Keys,
         key: &Key<'_>,
         (record, included): (Option<Record<'_>>, &Included),
+        sender: &Sender,
         version: Version,
     ) {
         self.remove_parts_before(key, Some(version));
-        let fits = self.restore(keys, key, record, included, None);
+        if record.is_none() && keys.raw_record(key).is_none() {
+            // The newer parts are of a value that has expired or was evicted here. They would bring
+            // it back without its expiry time. A region that still has it sends a snapshot.
+            return self.end_request(key);
+        }
+        let fits = self.restore(keys, key, record, included, record.and(Some(sender)));
         let has_survived = record.is_none() && keys.raw_record(key).is_some();
-        if !fits || has_survived {
+        // The regions that have taken that snapshot may now have another value than this one.
+        let replaces_snapshot = self.key_part(key, SNAPSHOT).is_some();
+        if !fits || has_survived || replaces_snapshot {
             // With these changes in another order, a region may get another type or expiry time.
             self.push_message(key, &Part::Snapshot);
         }
@@ -58,7 +66,13 @@ impl Partition<'_> {
             return;
         }
         self.restore(keys, key, Some(record), included, Some(sender));
-        if !route.hops.may_be_circular() {
+        // The sender has lost an expiry time that it once had, and nothing else would repeat that.
+        let lacks_expiry = self.key_part(key, EXPIRY).is_some_and(|row| {
+            sender.has_seen(&row.change) && row.part.deadline() != record.deadline()
+        });
+        if lacks_expiry && keys.raw_record(key).is_some() {
+            self.push_part(key, &Part::Snapshot, None, Route::default(), Reach::Part);
+        } else if !route.hops.may_be_circular() {
             self.push_part(key, &Part::Snapshot, Some(version), route, Reach::Part);
         }
     }
@@ -94,6 +108,12 @@ impl Partition<'_> {
             .is_some_and(|change| !sender.has_seen(&change))
     }
 
+    fn end_request(&mut self, key: &Key<'_>) {
+        if let Some(request) = self.key_part(key, REQUEST) {
+            self.remove_part(key, &request);
+        }
+    }
+
     /// Replaces the key, and applies its parts again. Returns whether all had the value's type.
     fn restore(
         &mut self,
@@ -101,12 +121,18 @@ impl Partition<'_> {
         key: &Key<'_>,
         record: Option<Record<'_>>,
         included: &Included,
-        snapshot_sender: Option<&Sender>,
+        sender: Option<&Sender>,
     ) -> bool {
-        if let Some(request) = self.key_part(key, REQUEST) {
-            self.remove_part(key, &request);
+        self.end_request(key);
+        // The sender knows that an earlier value has expired, so this is a new one.
+        if let Some(row) = self.key_part(key, EXPIRY)
+            && self.is_past(row.part.deadline())
+            && sender.is_some_and(|sender| sender.has_seen(&row.change))
+            && record.is_some_and(|record| record.deadline() != row.part.deadline())
+        {
+            self.remove_part(key, &row);
         }
-        let overlays = self.overlays(keys, key, included, snapshot_sender);
+        let overlays = self.overlays(keys, key, included, sender);
         let deadline = match self.key_part(key, EXPIRY) {
             Some(row) => row.part.deadline(),
             // What survives a delete keeps its expiry time.
@@ -155,7 +181,7 @@ impl Partition<'_> {
         keys: &impl Keys,
         key: &Key<'_>,
         included: &Included,
-        snapshot_sender: Option<&Sender>,
+        sender: Option<&Sender>,
     ) -> Vec<(Element, Overlay)> {
         let mut overlays = BTreeMap::new();
         // These will be added when they arrive.
@@ -170,12 +196,13 @@ impl Partition<'_> {
         for Row { change, part } in rows {
             match part {
                 // The sender may have increments on top of it that were evicted here.
-                Part::Assignment(..)
-                    if snapshot_sender.is_some_and(|sender| sender.has_seen(&change)) => {}
+                Part::Assignment(..) if sender.is_some_and(|sender| sender.has_seen(&change)) => {}
                 Part::Assignment(element, assigned, _) => {
                     let content = match assigned {
                         Assigned::Removed => None,
                         Assigned::Content(content) => Some(content),
+                        // The regions that get this row remove the element too.
+                        Assigned::Omitted if !change.version.has_value => None,
                         Assigned::Omitted => match keys.element(key, &element) {
                             // It was evicted here.
                             None => continue,

@@ -1,6 +1,8 @@
 //! The strategy `elements`, against one server that runs all writes in the order of their versions.
 
 use super::*;
+use crate::change_index::elements::Part;
+use crate::change_index::rows::{CHANGE, Change, row_key};
 use crate::change_index::version::Version;
 
 const HOUR_MS: u64 = 3_600_000;
@@ -64,12 +66,21 @@ impl Region {
         elements.join(" ")
     }
 
-    /// The versions of the changes that this region has made.
-    fn own_versions(&mut self) -> Vec<Version> {
+    /// The versions of the changes that this region has made, or only of its increments.
+    fn own_versions(&mut self, only_increments: bool) -> Vec<Version> {
         let id = PartitionId::of(Slot::of(b"t"));
         self.shard.with_index(DB, id, self.now, |partition, _| {
-            let versions = partition.changes_after(0).map(|(change, _)| change.version);
-            Vec::from_iter(versions.filter(|version| version.origin == partition.definition.origin))
+            let origin = partition.definition.origin;
+            let is_increment = |change: &Change| {
+                let row = partition.rows.row(&row_key(CHANGE, change.sequence));
+                let (_, part, _) =
+                    Change::decode_all(change.sequence, row.unwrap(), origin).unwrap();
+                matches!(Part::decode(part), Some(Part::Increment(..)))
+            };
+            let changes = partition.changes_after(0).map(|(change, _)| change);
+            let own = changes.filter(|change| change.version.origin == origin);
+            let chosen = own.filter(|change| !only_increments || is_increment(change));
+            Vec::from_iter(chosen.map(|change| change.version))
         })
     }
 }
@@ -117,7 +128,7 @@ const TEMPLATES: [&str; 3] = [
 
 #[test]
 fn regions_end_like_one_server_that_runs_the_writes_in_order() {
-    for seed in seeds().chain([430]) {
+    for seed in seeds().chain([430, 2430]) {
         let rng = &mut Rng::new(seed);
         let (world, links) = random_world(rng);
         let mut world = world.merging_elements();
@@ -141,16 +152,17 @@ fn regions_end_like_one_server_that_runs_the_writes_in_order() {
             let kind = rng.below(4);
             let ttl_ms = HOUR_MS + rng.below(1000) as u64;
             let line = random_write(rng, &format!("{{t}}{kind}"), kind, ttl_ms);
-            let before = region.own_versions();
+            let is_increment = line.contains("incrby");
+            let before = region.own_versions(is_increment);
             region.run(&line);
-            let after = region.own_versions();
+            let after = region.own_versions(is_increment);
             let Some(&version) = after.last().filter(|last| !before.contains(last)) else {
                 continue;
             };
             // Increments that were never sent count as made with the last one.
-            for (earlier, _, other) in &mut history {
+            for (earlier, ..) in &mut history {
                 let is_combined = before.contains(earlier) && !after.contains(earlier);
-                if is_combined && line.contains("incrby") && other.contains("incrby") {
+                if is_increment && is_combined {
                     *earlier = version;
                 }
             }
@@ -229,7 +241,7 @@ fn regions_converge_when_keys_change_types_and_links_are_added() {
 
 #[test]
 fn regions_converge_when_keys_expire() {
-    for seed in seeds().chain([572]) {
+    for seed in seeds().chain([555, 572, 2826, 2994]) {
         let keys = run_disturbed(seed, |world, rng, region, key| {
             let ttl_ms = [1 + rng.below(30) as u64, HOUR_MS][usize::from(rng.below(3) == 0)];
             let line = match rng.below(4) {
@@ -244,7 +256,10 @@ fn regions_converge_when_keys_expire() {
 
 #[test]
 fn the_regions_that_have_not_evicted_a_key_agree() {
-    for seed in seeds().chain([233, 418, 513]) {
+    let rare_cases = [
+        233, 418, 513, 1133, 1469, 1601, 1737, 2310, 2353, 2417, 2561, 2573, 2786, 2818,
+    ];
+    for seed in seeds().chain(rare_cases) {
         let keys = run_disturbed(seed, |world, rng, region, key| {
             if rng.below(12) == 0 {
                 world.evict_all(region);
