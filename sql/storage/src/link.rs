@@ -2,7 +2,6 @@
 //! tunnels them to the right leader.
 
 mod connection;
-mod socket;
 
 pub(crate) use connection::Connection;
 
@@ -14,6 +13,7 @@ use sql_types::{Error, Result, sqlstate};
 use std::io;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, RwLockWriteGuard};
 use std::time::Duration;
+use tokio::io::AsyncWriteExt;
 use tokio::runtime::{self, Handle};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout};
@@ -244,20 +244,16 @@ impl Link {
             .map_err(|_| io::ErrorKind::ConnectionReset.into())
     }
 
-    async fn send_directly(&self, mut request: &[u8]) -> io::Result<Reply> {
+    async fn send_directly(&self, request: &[u8]) -> io::Result<Reply> {
         let idle = lock(&self.idle_blocking).pop();
         let mut connection = match idle {
             Some(connection) => connection,
-            None => Box::pin(self.connection()).await?.into_blocking(),
+            None => Box::pin(self.connection()).await?.into_blocking()?,
         };
-        let Some(reply) = connection.call(&mut request)? else {
+        let Some(reply) = connection.call(request)? else {
             // From here on the statement can be cancelled.
             let mut connection = connection.into_polled()?;
-            let finish = async {
-                connection.send(request).await?;
-                connection.receive().await
-            };
-            return Box::pin(timeout(REPLY_TIMEOUT, finish)).await?;
+            return Box::pin(timeout(REPLY_TIMEOUT, connection.receive())).await?;
         };
         let mut idle = lock(&self.idle_blocking);
         if idle.len() < IDLE_CONNECTIONS_MAX {
@@ -270,7 +266,7 @@ impl Link {
         let mut connection = self.connection().await?;
         let mut reply = Reply::Null;
         for request in requests {
-            connection.send(request).await?;
+            connection.stream.write_all(request).await?;
             *is_sent = true;
             reply = connection.receive().await?;
             if matches!(reply, Reply::Error(_)) {
@@ -368,8 +364,10 @@ impl Link {
         let Target::Store(name) = &self.target else {
             return Ok(None);
         };
-        let request = Args::of(&["GATEWAY", "SQL", "ATTACH", &format!("sql/{name}")]).request();
-        connection.send(&request).await?;
+        connection
+            .stream
+            .write_all(&Args::of(&["GATEWAY", "SQL", "ATTACH", &format!("sql/{name}")]).request())
+            .await?;
         connection
             .receive()
             .await?

@@ -17,6 +17,8 @@ const DEPTH_MAX: usize = 8;
 const UNCOPIED_BYTES_MIN: usize = 32 << 10;
 /// The declared count of an array is not trusted beyond this.
 const PREALLOCATED_ITEMS_MAX: usize = 1024;
+/// The least free space for a read.
+const READ_BYTES_MIN: usize = 4096;
 
 /// Encoded arguments, built by chaining.
 #[derive(Default)]
@@ -178,6 +180,7 @@ impl Decoder {
                 return Ok(Some(reply));
             }
         }
+        self.input.reserve(READ_BYTES_MIN);
         Ok(None)
     }
 

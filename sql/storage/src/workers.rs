@@ -104,7 +104,7 @@ impl Storage {
                 )
                 .await?
                 .0
-                .into_stream()?;
+                .stream;
                 stream.write_all(SWITCH).await?;
             }
             expect_ready(&mut stream).await?;

@@ -131,8 +131,6 @@ const UNSAFE_PATHS: &[&str] = &[
     "sql/types/src/functions/cbrt.rs",
     // PostgreSQL's parser.
     "sql/syntax/src/library.rs",
-    // Sockets that wait only for input.
-    "sql/storage/src/link/socket.rs",
 ];
 
 pub(super) fn check(file: &File, found: &mut Vec<Finding>) {

@@ -1,13 +1,13 @@
 //! One connection to the engine: used by one caller at a time, or as a pipeline for many.
 
-use super::socket::{self, Socket};
 use super::{Call, Config, PIPELINE_DEPTH_MAX, REPLY_TIMEOUT};
 use crate::resp::{Args, Decoder, Reply};
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 use std::collections::VecDeque;
-use std::io::{self, Write};
+use std::io::{self, Read, Write};
 use std::task::Poll;
 use std::time::Duration;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 use tokio::runtime::{self, Handle};
 use tokio::sync::mpsc;
@@ -15,9 +15,10 @@ use tokio::time::MissedTickBehavior;
 
 /// How long a thread blocks on a connection, and so cannot notice a cancellation.
 const BLOCKING_TIMEOUT: Duration = Duration::from_millis(100);
+const BLOCKING_READ_BYTES: usize = 16 << 10;
 
 pub(crate) struct Connection {
-    socket: Socket,
+    pub(crate) stream: UnixStream,
     decoder: Decoder,
     /// The one that polls the socket.
     pub(super) runtime: runtime::Id,
@@ -31,36 +32,42 @@ impl Connection {
     ) -> io::Result<(Connection, Bytes)> {
         let stream = UnixStream::connect(format!("\0{}{suffix}", config.socket)).await?;
         let mut connection = Connection {
-            socket: Socket::register(stream.into_std()?)?,
+            stream,
             decoder: Decoder::default(),
             runtime: Handle::current().id(),
         };
-        let request = Args::of(&["GATEWAY", "OPEN", &config.secret]).request();
-        connection.send(&[&request, route].concat()).await?;
+        connection
+            .stream
+            .write_all(
+                &[
+                    &Args::of(&["GATEWAY", "OPEN", &config.secret]).request(),
+                    route,
+                ]
+                .concat(),
+            )
+            .await?;
         match connection.receive().await? {
             Reply::Bytes(greeting) => Ok((connection, greeting)),
             other => Err(io::Error::other(format!("{other:?}"))),
         }
     }
 
-    /// For another protocol.
-    pub(crate) fn into_stream(self) -> io::Result<UnixStream> {
-        UnixStream::from_std(self.socket.unregister())
-    }
-
-    pub(super) fn into_blocking(self) -> BlockingConnection {
-        BlockingConnection {
-            stream: self.socket.unregister(),
+    pub(super) fn into_blocking(self) -> io::Result<BlockingConnection> {
+        let stream = self.stream.into_std()?;
+        stream.set_nonblocking(false)?;
+        stream.set_read_timeout(Some(BLOCKING_TIMEOUT))?;
+        stream.set_write_timeout(Some(BLOCKING_TIMEOUT))?;
+        Ok(BlockingConnection {
+            stream,
             decoder: self.decoder,
-        }
+            buffer: vec![0; BLOCKING_READ_BYTES],
+        })
     }
 
     pub(super) fn is_open(&self) -> bool {
-        self.socket.is_idle()
-    }
-
-    pub(super) async fn send(&self, request: &[u8]) -> io::Result<()> {
-        self.socket.write_all(request).await
+        self.stream
+            .try_read(&mut [0])
+            .is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
     }
 
     pub(super) async fn receive(&mut self) -> io::Result<Reply> {
@@ -68,13 +75,16 @@ impl Connection {
             if let Some(reply) = self.decoder.decode()? {
                 return Ok(reply);
             }
-            self.socket.read(&mut self.decoder.input).await?;
+            if self.stream.read_buf(&mut self.decoder.input).await? == 0 {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
         }
     }
 
     /// Runs until the link has dropped it and every request is answered, or until the connection
     /// fails. Callers then repeat their unanswered requests.
     pub(super) async fn run_pipeline(mut self, mut calls: mpsc::Receiver<Call>) -> Option<()> {
+        let (mut reader, mut writer) = self.stream.split();
         let mut output = BytesMut::new();
         let mut waiting = VecDeque::new();
         // One timer for the connection costs less than one for each request.
@@ -104,11 +114,10 @@ impl Connection {
                         waiting.push_back(sender);
                     }
                 }
-                written = self.socket.write(&output), if !output.is_empty() => {
-                    output.advance(written.ok()?);
-                }
-                read = self.socket.read(&mut self.decoder.input) => {
-                    read.ok()?;
+                written = writer.write_buf(&mut output),
+                if !output.is_empty() => written.map(drop).ok()?,
+                read = reader.read_buf(&mut self.decoder.input) => {
+                    read.ok().filter(|bytes| *bytes > 0)?;
                     is_stalled = false;
                     while let Some(reply) = self.decoder.decode().ok()? {
                         _ = waiting.pop_front()?.send(reply);
@@ -126,29 +135,31 @@ impl Connection {
 pub(super) struct BlockingConnection {
     stream: std::os::unix::net::UnixStream,
     decoder: Decoder,
+    buffer: Vec<u8>,
 }
 
 impl BlockingConnection {
-    /// Returns `None` if the reply is late. `request` is then the part that has not been sent.
-    pub(super) fn call(&mut self, request: &mut &[u8]) -> io::Result<Option<Reply>> {
-        match self.stream.write(request) {
-            Ok(written) => request.advance(written),
-            Err(error) if socket::would_block(&error) => {}
-            Err(error) => return Err(error),
-        }
-        while request.is_empty()
-            && socket::read_within(&self.stream, &mut self.decoder.input, BLOCKING_TIMEOUT)?
-        {
+    /// Returns `None` if the reply is late.
+    pub(super) fn call(&mut self, request: &[u8]) -> io::Result<Option<Reply>> {
+        self.stream.write_all(request)?;
+        loop {
+            match self.stream.read(&mut self.buffer) {
+                Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
+                Ok(count) => self.decoder.input.extend_from_slice(&self.buffer[..count]),
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(None),
+                Err(error) => return Err(error),
+            }
             if let Some(reply) = self.decoder.decode()? {
                 return Ok(Some(reply));
             }
         }
-        Ok(None)
     }
 
     pub(super) fn into_polled(self) -> io::Result<Connection> {
+        self.stream.set_nonblocking(true)?;
         Ok(Connection {
-            socket: Socket::register(self.stream)?,
+            stream: UnixStream::from_std(self.stream)?,
             decoder: self.decoder,
             runtime: Handle::current().id(),
         })
