@@ -7,7 +7,7 @@
 use super::copy::BUCKET_COST;
 use super::history::Verdict;
 use super::page::{EntryWriter, SentChange};
-use super::rows::{Progress, Reach};
+use super::rows::{Change, Progress, Reach};
 use super::{
     ChangeIndex, Counts, Keys, PARTITIONS, Page, Partition, Peer, Position, partitions_from,
 };
@@ -60,6 +60,22 @@ pub(crate) enum NextPage {
     /// Only an acknowledgement, with which the other region can [verify](super::history) its own
     /// data.
     Unverified(Page<'static>),
+}
+
+/// The region that a page is for.
+pub(super) struct Recipient {
+    /// The [source](super::version::Route::source) of its changes.
+    pub(super) source: u64,
+    acknowledged: u64,
+    /// The page has the changes after this sequence.
+    pub(super) page_start: u64,
+}
+
+impl Recipient {
+    /// Whether it has sent or acknowledged a change.
+    pub(super) fn has_seen(&self, change: &Change) -> bool {
+        change.route.source == self.source || change.sequence <= self.acknowledged
+    }
 }
 
 impl Session {
@@ -231,8 +247,12 @@ impl Partition<'_> {
             read_cost: 0,
             counts,
         };
-        let source = progress.source(peer.link);
-        page.is_complete = self.add_changes(keys, source, &mut page.to, &mut builder);
+        let recipient = Recipient {
+            source: progress.source(peer.link),
+            acknowledged: progress.acknowledged.sequence,
+            page_start: page.from.sequence,
+        };
+        page.is_complete = self.add_changes(keys, &recipient, &mut page.to, &mut builder);
         self.state.read_through = self.state.read_through.max(page.to.sequence);
         self.add_copy(keys, &mut page.to, &mut builder);
         debug_assert!(
@@ -257,24 +277,23 @@ impl Partition<'_> {
         }
     }
 
-    /// Adds the changes after `position` that did not come from the link's own `source`, and
-    /// advances it. Returns whether it has passed the last change.
+    /// Adds the changes after `position` that did not come from the recipient, and advances it.
+    /// Returns whether it has passed the last change.
     fn add_changes(
         &self,
         keys: &impl Keys,
-        source: u64,
+        recipient: &Recipient,
         position: &mut Position,
         page: &mut PageBuilder<'_>,
     ) -> bool {
-        let page_start = position.sequence;
-        for (change, key) in self.changes_after(page_start) {
+        for (change, key) in self.changes_after(position.sequence) {
             if page.is_full() {
                 return false;
             }
             let key = self.key(key);
             position.sequence = change.sequence;
             page.read_cost += keys.read_cost(&key);
-            if change.route.source == source {
+            if change.route.source == recipient.source {
                 continue;
             }
             // A part can outlast its strategy, or predate a counter prefix.
@@ -291,7 +310,7 @@ impl Partition<'_> {
             };
             if !is_part || sent.is_snapshot {
                 self.add_entry(keys, &key, Some(sent), page);
-            } else if self.put_part(keys, &key, sent, (source, page_start), &mut page.entries) {
+            } else if self.put_part(keys, &key, sent, recipient, &mut page.entries) {
                 page.counts.sent += 1;
             }
         }

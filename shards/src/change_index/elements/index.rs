@@ -19,7 +19,8 @@ pub(super) const EXPIRY: Slot = 0;
 pub(super) const CREATION: Slot = 1;
 pub(super) const REQUEST: Slot = 2;
 pub(super) const SNAPSHOT: Slot = 3;
-const FIRST_ELEMENT: Slot = 4;
+pub(super) const CHECK: Slot = 4;
+const FIRST_ELEMENT: Slot = 5;
 const REMOVAL: Slot = 1 << 31;
 
 pub(super) const ALL: RangeInclusive<Slot> = 0..=Slot::MAX;
@@ -81,6 +82,7 @@ pub(super) fn slot_of(part: &Part) -> Slot {
         Part::Creation => CREATION,
         Part::Request(_) => REQUEST,
         Part::Snapshot => SNAPSHOT,
+        Part::Check(_) => CHECK,
         Part::Assignment(element, Assigned::Removed, _) => element_slot(element) | REMOVAL,
         Part::Assignment(element, ..) | Part::Increment(element, _) => element_slot(element),
     }

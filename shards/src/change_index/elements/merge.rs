@@ -28,6 +28,9 @@ impl Partition<'_> {
         received: &ReceivedPart<'_>,
         counts: &mut Counts,
     ) {
+        if let Part::Check(check) = received.part {
+            return self.merge_check(keys, key, received.sender, *check);
+        }
         if let Part::Request(_) = received.part {
             if keys.raw_record(key).is_none() {
                 // The sender must stop waiting, because other regions may be waiting for it.
@@ -57,7 +60,9 @@ impl Partition<'_> {
                 self.answer(keys, key, received.sender);
                 Part::Creation
             }
-            Part::Request(_) | Part::Snapshot => unreachable!("these change no part of a key"),
+            Part::Request(_) | Part::Snapshot | Part::Check(_) => {
+                unreachable!("these change no part of a key")
+            }
         };
 
         let has_effect = part != Part::Creation && (has_existed || keys.raw_record(key).is_some());

@@ -25,11 +25,12 @@
 //!
 //! A part assumes that the receiver has the rest of the value. If that has expired or was evicted
 //! in one region, or the regions disagree on the type, one of them sends a *snapshot*. The receiver
-//! stores it, and applies its own parts again.
+//! stores it, and applies its own parts again. `check` then confirms that the regions agree.
 //!
 //! `record` makes the parts of a client's write, `outgoing` puts them in pages, and `merge` and
 //! `snapshot` apply what arrives. `index` finds a key's parts.
 
+mod check;
 mod index;
 mod merge;
 mod outgoing;

@@ -3,6 +3,7 @@
 use super::index::{CREATION, PRESENT_ELEMENTS, SNAPSHOT};
 use super::part::{Assigned, Included, Part, SenderKey};
 use crate::change_index::page::{EntryWriter, SentChange};
+use crate::change_index::send::Recipient;
 use crate::change_index::{Keys, Partition};
 use crate::key::Key;
 use crate::storage::record::{Kind, Record};
@@ -14,21 +15,21 @@ impl Partition<'_> {
             .is_some_and(|row| row.part == Part::Snapshot)
     }
 
-    /// Writes a part that is sent without a value. Returns whether it concerns the link. The page
-    /// has the changes after `page_start`.
+    /// Writes a part that is sent without a value. Returns whether it concerns the link.
     pub(in crate::change_index) fn put_part(
         &self,
         keys: &impl Keys,
         key: &Key<'_>,
         change: SentChange,
-        (source, page_start): (u64, u64),
+        recipient: &Recipient,
         entries: &mut EntryWriter<'_>,
     ) -> bool {
         let row = self.part_at(key, change.sequence);
         let mut part = row.expect("the change has a part").part;
         let record = keys.raw_record(key);
         match &mut part {
-            Part::Request(target) if *target != source => return false,
+            Part::Request(target) if *target != recipient.source => return false,
+            Part::Check(check) => *check = self.outgoing_check(keys, key, *check, recipient),
             // The value is gone, so the receiver is asked to send its own to all regions instead.
             Part::Snapshot => part = Part::Creation,
             Part::Assignment(element, assigned @ Assigned::Omitted, _)
@@ -44,7 +45,7 @@ impl Partition<'_> {
             // key has older elements as well.
             is_new: self
                 .key_part(key, CREATION)
-                .is_some_and(|row| row.change.sequence > page_start)
+                .is_some_and(|row| row.change.sequence > recipient.page_start)
                 && self.key_part(key, SNAPSHOT).is_none(),
             deadline: record.deadline(),
         });

@@ -22,9 +22,21 @@ pub(in crate::change_index) enum Part {
     Request(u64),
     /// Sends the whole value, without superseding any write.
     Snapshot,
+    /// Compares the key with the neighbors'. It is not passed on.
+    Check(Check),
     /// Sets or removes an element. The marks are of the later increments that the value includes.
     Assignment(Element, Assigned, Marks),
     Increment(Element, i64),
+}
+
+/// A step of the [comparison](super::check) of a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::change_index) enum Check {
+    /// The receiver has not acknowledged all the sender's rows of the key.
+    Busy,
+    Quiet,
+    /// As `Quiet`, with the digest of the sender's value and expiry time.
+    Digest(u64),
 }
 
 /// A field of a hash, or a member of a set or a sorted set.
@@ -81,6 +93,9 @@ const REMOVED: u64 = 4;
 const CONTENT: u64 = 5;
 const OMITTED: u64 = 6;
 const INCREMENT: u64 = 7;
+const BUSY: u64 = 8;
+const QUIET: u64 = 9;
+const DIGEST: u64 = 10;
 
 /// An element's kind is encoded as its index.
 const KINDS: [Kind; 3] = [Kind::Hash, Kind::Set, Kind::SortedSet];
@@ -112,6 +127,9 @@ impl Part {
             Part::Creation => put_numbers(&mut out, [CREATION]),
             Part::Request(source) => put_numbers(&mut out, [REQUEST, *source]),
             Part::Snapshot => put_numbers(&mut out, [SNAPSHOT]),
+            Part::Check(Check::Busy) => put_numbers(&mut out, [BUSY]),
+            Part::Check(Check::Quiet) => put_numbers(&mut out, [QUIET]),
+            Part::Check(Check::Digest(digest)) => put_numbers(&mut out, [DIGEST, *digest]),
             Part::Assignment(element, assigned, marks) => {
                 let kind = match assigned {
                     Assigned::Removed => REMOVED,
@@ -142,6 +160,9 @@ impl Part {
             CREATION => Part::Creation,
             REQUEST => Part::Request(take_numbers::<1>(input)?[0]),
             SNAPSHOT => Part::Snapshot,
+            BUSY => Part::Check(Check::Busy),
+            QUIET => Part::Check(Check::Quiet),
+            DIGEST => Part::Check(Check::Digest(take_numbers::<1>(input)?[0])),
             REMOVED | CONTENT | OMITTED => {
                 let element = Element::take(input)?;
                 let marks = Marks::take(input)?;

@@ -54,6 +54,7 @@ impl Partition<'_> {
         sender: &Sender,
         (version, route): (Version, Route),
     ) {
+        self.start_check(key);
         let known = self.key_part(key, SNAPSHOT);
         if known.is_some_and(|known| known.change.version >= version) {
             return;

@@ -66,21 +66,27 @@ impl Region {
         elements.join(" ")
     }
 
-    /// The versions of the changes that this region has made, or only of its increments.
-    fn own_versions(&mut self, only_increments: bool) -> Vec<Version> {
+    /// The versions of the changes that this region has made, as far as `line` makes that kind. The
+    /// write of an element can make an expiry time too, which has a later version.
+    fn own_versions(&mut self, line: &str) -> Vec<Version> {
         let id = PartitionId::of(Slot::of(b"t"));
         self.shard.with_index(DB, id, self.now, |partition, _| {
             let origin = partition.definition.origin;
-            let is_increment = |change: &Change| {
+            let is_of_kind = |change: &Change| {
                 let row = partition.rows.row(&row_key(CHANGE, change.sequence));
                 let (_, part, _) =
                     Change::decode_all(change.sequence, row.unwrap(), origin).unwrap();
-                matches!(Part::decode(part), Some(Part::Increment(..)))
+                match Part::decode(part) {
+                    Some(Part::Increment(..)) => line.contains("incrby"),
+                    Some(Part::Expiry(_)) => ["pexpire", "persist", "getex"]
+                        .iter()
+                        .any(|name| line.starts_with(name)),
+                    _ => !line.contains("incrby"),
+                }
             };
             let changes = partition.changes_after(0).map(|(change, _)| change);
             let own = changes.filter(|change| change.version.origin == origin);
-            let chosen = own.filter(|change| !only_increments || is_increment(change));
-            Vec::from_iter(chosen.map(|change| change.version))
+            Vec::from_iter(own.filter(is_of_kind).map(|change| change.version))
         })
     }
 }
@@ -128,7 +134,7 @@ const TEMPLATES: [&str; 3] = [
 
 #[test]
 fn regions_end_like_one_server_that_runs_the_writes_in_order() {
-    for seed in seeds().chain([430, 2430]) {
+    for seed in seeds().chain([430, 2430, 3111]) {
         let rng = &mut Rng::new(seed);
         let (world, links) = random_world(rng);
         let mut world = world.merging_elements();
@@ -153,9 +159,9 @@ fn regions_end_like_one_server_that_runs_the_writes_in_order() {
             let ttl_ms = HOUR_MS + rng.below(1000) as u64;
             let line = random_write(rng, &format!("{{t}}{kind}"), kind, ttl_ms);
             let is_increment = line.contains("incrby");
-            let before = region.own_versions(is_increment);
+            let before = region.own_versions(&line);
             region.run(&line);
-            let after = region.own_versions(is_increment);
+            let after = region.own_versions(&line);
             let Some(&version) = after.last().filter(|last| !before.contains(last)) else {
                 continue;
             };
@@ -241,7 +247,7 @@ fn regions_converge_when_keys_change_types_and_links_are_added() {
 
 #[test]
 fn regions_converge_when_keys_expire() {
-    for seed in seeds().chain([555, 572, 2826, 2994]) {
+    for seed in seeds().chain([555, 572, 2826, 2994, 4388]) {
         let keys = run_disturbed(seed, |world, rng, region, key| {
             let ttl_ms = [1 + rng.below(30) as u64, HOUR_MS][usize::from(rng.below(3) == 0)];
             let line = match rng.below(4) {
@@ -257,7 +263,7 @@ fn regions_converge_when_keys_expire() {
 #[test]
 fn the_regions_that_have_not_evicted_a_key_agree() {
     let rare_cases = [
-        233, 418, 513, 1133, 1469, 1601, 1737, 2310, 2353, 2417, 2561, 2573, 2786, 2818,
+        233, 418, 513, 1133, 1469, 1601, 1737, 2310, 2353, 2417, 2561, 2573, 2786, 2818, 3429,
     ];
     for seed in seeds().chain(rare_cases) {
         let keys = run_disturbed(seed, |world, rng, region, key| {
