@@ -85,6 +85,7 @@ class Forks(unittest.TestCase):
         eu, us = self.linked()
         eu.call("SET", "deleted", 1)
         eu.call("INCR", "hits")
+        eu.call("HINCRBY", "cart", "items", 1)
         tool("backup", "create", "--dir", eu.nodes[0].dir, "--to", self.store)
         restored = region("eu")
         tool("restore", "--from", self.store, "--dir", restored.nodes[0].dir, "--keep-counters")
@@ -92,8 +93,11 @@ class Forks(unittest.TestCase):
         self.assertIn("stays suspended", region_tool(restored, "link", us.nodes[0].peer_address, status=1))
         send(us, eu, b"last")
         eu.call("DEL", "deleted")
+        eu.call("HINCRBY", "cart", "items", 10)
         eu.call("INCR", "hits")
         wait_for("the last writes", lambda: us.call("MGET", "deleted", "hits") == [None, b"2"])
+        wait_for("the last increment", lambda: us.call("HGET", "cart", "items") == b"11")
+        self.assertEqual(restored.call("HGET", "cart", "items"), b"1")
 
         eu.nodes[0].kill()
         link(us, restored)
@@ -102,6 +106,8 @@ class Forks(unittest.TestCase):
             restored.call(*line.split())
         link(restored, us)
         restored.call("INCR", "hits")
+        restored.call("HINCRBY", "cart", "items", 100)
+        wait_for("all increments", lambda: all(each.call("HGET", "cart", "items") == b"111" for each in (restored, us)))
         expected = [b"last", None, b"3"]
         wait_for("convergence", lambda: all(each.call("MGET", "price", "deleted", "hits") == expected for each in (restored, us)))
 
