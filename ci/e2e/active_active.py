@@ -378,6 +378,27 @@ class ActiveActive(unittest.TestCase):
         self.check_merged_parts(eu, us)
         self.assertIn("unlink all regions first", self.tool(eu, "link", us.live()[0].peer_address, "--strategy", "values", code=1).stderr)
 
+    def test_a_new_link_does_not_overtake_the_increments_of_an_interrupted_one(self):
+        eu, us, asia = (self.region(name) for name in ("eu", "us", "asia"))
+        self.link(eu, us)
+        self.link(us, asia)
+        eu.call("HINCRBY", "hash", "n", 1)
+        converge(eu, us, asia)
+        asia.live()[0].kill()
+        eu.call("HINCRBY", "hash", "n", 10)
+        wait_idle(eu)
+        us.live()[0].kill()
+        eu.call("HINCRBY", "hash", "n", 100)
+        asia.first.nodes[0].start()
+        for own, peer in ((asia, eu), (eu, asia)):
+            wait_for("an interruption", lambda own=own: links(own)[0]["state"] == "down")
+            self.assertIn("region us is down", self.tool(own, "link", peer.live()[0].peer_address, code=1).stderr)
+        us.first.nodes[0].start()
+        wait_idle(eu, us, asia)
+        self.link(eu, asia)
+        converge(eu, us, asia)
+        self.assertEqual(asia.call("HGET", "hash", "n"), b"111")
+
     def test_parts_merge_after_crashes_and_their_effects_replay(self):
         eu, us = self.region("eu"), self.region("us")
         self.link(eu, us)
