@@ -1,9 +1,10 @@
-//! Confirms that neighbors agree on a key after a snapshot of it, and repairs it otherwise.
+//! Confirms that neighbors agree on a key, and repairs it otherwise.
 //!
-//! A snapshot is read when its page is, so expiry, eviction and crossing changes can leave two
-//! regions with different values and no row to send. Its receiver therefore starts an exchange of
-//! [`Check`]s. Two neighbors must have the same value once each has seen all the other's rows of the
-//! key. A digest costs as much as the value is large, so it is computed only after both say so.
+//! A whole value is read when its page is, so expiry, eviction and crossing changes can leave two
+//! regions with different values and no row to send. A region therefore starts an exchange of
+//! [`Check`]s when it gets a snapshot, or merges a whole write with parts of its own. Two neighbors
+//! must have the same value once each has seen all the other's rows of the key. A digest costs as
+//! much as the value is large, so it is computed only after both say so.
 //!
 //! | Received | The receiver sends |
 //! | --- | --- |

@@ -3,7 +3,7 @@
 //! The value is the sender's when it read the page. It includes every write for which this region
 //! has no row, because a row stays until each neighbor has acknowledged it.
 
-use super::index::{ELEMENTS, EXPIRY, REQUEST, Row, SNAPSHOT};
+use super::index::{ALL, CREATION, ELEMENTS, EXPIRY, REQUEST, Row, SNAPSHOT};
 use super::part::{Assigned, Content, Element, Included, Part};
 use crate::change_index::conflict::Sender;
 use crate::change_index::rows::Reach;
@@ -35,6 +35,13 @@ impl Partition<'_> {
             // it back without its expiry time. A region that still has it sends a snapshot.
             return self.end_request(key);
         }
+        if record.is_some()
+            && let Some(creation) = self.key_part(key, CREATION)
+        {
+            // The key no longer consists of its parts, so they cannot replace an evicted copy.
+            self.remove_part(key, &creation);
+        }
+        let has_own_parts = self.parts_in(key, ALL).next().is_some();
         let fits = self.restore(keys, key, record, included, record.and(Some(sender)));
         let has_survived = record.is_none() && keys.raw_record(key).is_some();
         // The regions that have taken that snapshot may now have another value than this one.
@@ -42,6 +49,8 @@ impl Partition<'_> {
         if !fits || has_survived || replaces_snapshot {
             // With these changes in another order, a region may get another type or expiry time.
             self.push_message(key, &Part::Snapshot);
+        } else if has_own_parts {
+            self.start_check(key);
         }
     }
 

@@ -263,7 +263,7 @@ fn regions_converge_when_keys_expire() {
 #[test]
 fn the_regions_that_have_not_evicted_a_key_agree() {
     let rare_cases = [
-        233, 418, 513, 1133, 1469, 1601, 1737, 2310, 2353, 2417, 2561, 2573, 2786, 2818, 3429,
+        233, 418, 513, 1133, 1469, 1601, 1737, 2310, 2353, 2417, 2561, 2573, 2786, 2818, 3429, 7614,
     ];
     for seed in seeds().chain(rare_cases) {
         let keys = run_disturbed(seed, |world, rng, region, key| {
