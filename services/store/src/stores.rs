@@ -5,6 +5,7 @@ pub(crate) mod editor;
 pub(crate) mod erase;
 mod floor;
 pub(crate) mod memory;
+mod slots;
 pub(crate) mod transient;
 
 use crate::codec::put_numbers;
@@ -20,7 +21,8 @@ use crate::{
     Store, Value, Wait, snapshot,
 };
 use memory::{Accounts, StoreUsage};
-use std::collections::{BTreeMap, BTreeSet};
+use slots::Slots;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -33,7 +35,7 @@ const LEAVES_FREED_PER_CALL: usize = 1024;
 const DEADLINE_RETRY_MS: u64 = 1000;
 
 /// Identifies a store.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct StoreId {
     /// The namespace's database number.
     pub db: u16,
@@ -88,7 +90,7 @@ struct Slot {
 /// The stores of one shard. A store exists from its first write.
 pub struct Stores {
     services: &'static [Service],
-    slots: BTreeMap<StoreId, Box<Slot>>,
+    slots: Slots,
     /// When each store next has background work.
     schedule: BTreeSet<(u64, StoreId)>,
     accounts: Accounts,
@@ -211,15 +213,14 @@ impl Stores {
 
     /// Whether one more store is within a namespace's share.
     fn may_add_to(&self, db: u16) -> bool {
+        let first = StoreId {
+            db,
+            name: Arc::default(),
+        };
         let held = self
             .slots
-            .range(
-                StoreId {
-                    db,
-                    name: Arc::default(),
-                }..,
-            )
-            .take_while(|(id, _)| id.db == db)
+            .ids_from(&first)
+            .take_while(|id| id.db == db)
             .count();
         Limit::per_tenant(STORES_MAX).admits(held, self.slots.len(), 1)
     }
@@ -279,7 +280,7 @@ impl Stores {
             slot.has_excess_history(allowance)
                 || slot.store.compaction_due().is_some_and(|due| due <= now)
         };
-        if self.slots.get(id).is_some_and(|slot| is_due(slot)) {
+        if self.slots.get(id).is_some_and(is_due) {
             self.write(id, now, |ctx| {
                 ctx.apply(Op::Compact(ctx.oldest_to_keep(now)));
                 ctx.apply(Op::Purge(PURGE_SLICE_BYTES));
@@ -370,7 +371,7 @@ impl Stores {
         self.garbage.extend(other.garbage);
         self.cold.saved_bytes += other.cold.saved_bytes;
         self.cold.is_used |= other.cold.is_used;
-        for (id, slot) in other.slots {
+        for (id, slot) in other.slots.into_ordered() {
             self.slots.insert(
                 id.clone(),
                 Box::new(Slot {
@@ -387,12 +388,10 @@ impl Stores {
     /// Schedules the resume hook of every store. Replay and loading do so for the stores that they
     /// change.
     pub fn resume(&mut self) {
-        self.slots
-            .values_mut()
-            .for_each(|slot| slot.needs_resume = true);
-        self.ids(|_| true)
-            .iter()
-            .for_each(|id| self.reindex(id, false));
+        for id in self.ids(|_| true) {
+            self.slot_mut(&id).needs_resume = true;
+            self.reindex(&id, false);
+        }
     }
 
     /// Stops the background work of the selected stores, whose clients cannot reach them to renew
@@ -400,9 +399,7 @@ impl Stores {
     #[doc(hidden)]
     pub fn suspend(&mut self, select: impl Fn(&StoreId) -> bool) {
         for id in self.ids(select) {
-            self.slots
-                .entry(id.clone())
-                .and_modify(|slot| slot.is_suspended = true);
+            self.slot_mut(&id).is_suspended = true;
             self.reschedule(&id, false);
         }
     }
@@ -411,9 +408,9 @@ impl Stores {
     #[doc(hidden)]
     pub fn end_suspension(&mut self) {
         for id in self.ids(|id| self.slots[id].is_suspended) {
-            self.slots
-                .entry(id.clone())
-                .and_modify(|slot| (slot.is_suspended, slot.needs_resume) = (false, true));
+            let slot = self.slot_mut(&id);
+            slot.is_suspended = false;
+            slot.needs_resume = true;
             self.reschedule(&id, false);
         }
     }
@@ -433,7 +430,7 @@ impl Stores {
 
     /// Every store, in order.
     pub fn iter(&self) -> impl Iterator<Item = (&StoreId, &Store)> {
-        self.slots.iter().map(|(id, slot)| (id, &slot.store))
+        self.slots.ids().map(|id| (id, &self.slots[id].store))
     }
 
     /// The XOR of the selected stores' digests.
@@ -474,7 +471,7 @@ impl Stores {
     }
 
     fn ids(&self, select: impl Fn(&StoreId) -> bool) -> Vec<StoreId> {
-        self.slots.keys().filter(|id| select(id)).cloned().collect()
+        self.slots.ids().filter(|id| select(id)).cloned().collect()
     }
 
     fn service(&self, id: &StoreId) -> &'static Service {
@@ -635,19 +632,24 @@ impl Stores {
         result
     }
 
+    fn slot_mut(&mut self, id: &StoreId) -> &mut Slot {
+        self.slots.get_mut(id).expect("the store exists")
+    }
+
     /// Applies persisted data. `change` returns whether to remove the store.
     fn restore(
         &mut self,
         id: &StoreId,
         change: impl FnOnce(&mut Store) -> Result<bool, Corrupt>,
     ) -> Result<(), Corrupt> {
-        let trim_limit = self.service(id).trim_limit;
-        let slot = self.slots.entry(id.clone()).or_insert_with(|| {
-            Box::new(Slot {
-                trim_limit,
+        if !self.slots.contains_key(id) {
+            let slot = Slot {
+                trim_limit: self.service(id).trim_limit,
                 ..Slot::default()
-            })
-        });
+            };
+            self.slots.insert(id.clone(), Box::new(slot));
+        }
+        let slot = self.slot_mut(id);
         let is_new = slot.version == 0;
         slot.cache = None;
         slot.signals.raise_all();

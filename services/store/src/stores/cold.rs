@@ -76,7 +76,7 @@ impl Stores {
             0,
             0,
         ));
-        while let Some(next) = self.slots.range(&id..).next().map(|(next, _)| next.clone()) {
+        while let Some(next) = self.slots.first_from(&id) {
             if next != id {
                 table = 0;
                 row = 0;

@@ -269,8 +269,7 @@ impl Stores {
         };
         let ids = self
             .slots
-            .range(&start..)
-            .map(|(id, _)| id)
+            .ids_from(&start)
             .take_while(|id| id.db == db)
             .take(SLICE_BYTES / ITEM_BYTES + 1);
         for id in ids.cloned().collect::<Vec<_>>() {
