@@ -445,15 +445,27 @@ impl Partition<'_> {
     /// Removes the oldest changes that are stable for all of their consumers, and returns their
     /// number.
     pub(super) fn collect(&mut self, count_max: usize) -> usize {
+        // Up to here, a row's key and source do not matter.
+        let consumers = self.definition.consumers();
+        let stable_for_all = consumers.map(|id| self.progress(id).stable).min();
+        let is_stable = |sequence: u64, row: &[u8]| {
+            if stable_for_all.is_none_or(|stable| stable >= sequence) {
+                return true;
+            }
+            Change::decode(sequence, row, self.definition.origin).is_none_or(|(change, key)| {
+                self.consumers_for(key, change.route.source)
+                    .all(|progress| progress.stable >= sequence)
+            })
+        };
         let mut count = 0;
         let mut last = 0;
-        for (change, key) in self.changes_after(0).take(count_max) {
-            let is_stable = |progress: Progress| progress.stable >= change.sequence;
-            if !self.consumers_for(key, change.route.source).all(is_stable) {
+        for (name, row) in self.rows.rows_from(&[CHANGE]).take(count_max) {
+            let Some(sequence) = number_of(name).filter(|sequence| is_stable(*sequence, row))
+            else {
                 break;
-            }
+            };
             count += 1;
-            last = change.sequence;
+            last = sequence;
         }
         if count == 0 {
             return 0;
