@@ -3,6 +3,10 @@
 use crate::wal::varint;
 
 pub(super) fn put_numbers<const N: usize>(out: &mut Vec<u8>, numbers: [u64; N]) {
+    // Most take one byte each, and are then appended at once.
+    if numbers.iter().all(|number| *number < 0x80) {
+        return out.extend_from_slice(&numbers.map(|number| number as u8));
+    }
     for number in numbers {
         varint::put(number, out);
     }
