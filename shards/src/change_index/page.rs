@@ -191,7 +191,7 @@ impl<'a> Page<'a> {
     /// Splits a batch into its pages. `None` if it is malformed.
     pub fn split(mut batch: &'a [u8]) -> Option<Vec<Page<'a>>> {
         let input = &mut batch;
-        let mut pages = Vec::new();
+        let mut pages = Vec::with_capacity(PARTITION_COUNT.into());
         while !input.is_empty() && pages.len() < PARTITION_COUNT.into() {
             let [origin, counters, is_complete, partition] = take_numbers(input)?;
             let partition = PartitionId(
