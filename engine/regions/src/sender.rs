@@ -19,6 +19,10 @@ use wire::error::EXPELLED;
 
 /// The least time between batches, which makes them larger and cheaper under load.
 const BATCH_INTERVAL_NS: u64 = 5_000_000;
+/// The same after a large batch. A page costs as much as a change, and a core that is this busy
+/// has one for most of its partitions in every batch.
+const BUSY_BATCH_INTERVAL_NS: u64 = 15_000_000;
+const BUSY_BATCH_BYTES: usize = 32 << 10;
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 /// An expulsion is repeated for the groups and partitions that were unavailable.
@@ -245,7 +249,7 @@ impl Sender {
         // Only the first request has the epoch, which makes the core start a new session.
         let mut new_epoch = Some(epoch);
         loop {
-            let next_batch_ns = network.now_ns() + BATCH_INTERVAL_NS;
+            let started_ns = network.now_ns();
             let read = Request::Read {
                 term: self.term,
                 db: self.db.0,
@@ -257,6 +261,11 @@ impl Sender {
             is_unverified.set(batch.is_unverified);
             let bytes = writer.send_compressed(&batch.pages).await?;
             self.report(node, |report| report.sent_bytes += bytes as u64);
+            let next_batch_ns = if batch.pages.len() >= BUSY_BATCH_BYTES {
+                started_ns + BUSY_BATCH_INTERVAL_NS
+            } else {
+                started_ns + BATCH_INTERVAL_NS
+            };
             // A backlog is sent without pauses, since its batches are full anyway.
             if !batch.is_behind
                 && let Some(wait_ns) = next_batch_ns.checked_sub(network.now_ns())
