@@ -42,7 +42,7 @@ pub use sorted_rows::SortedRows;
 #[doc(hidden)]
 pub use table_mode::TableMode;
 #[doc(hidden)]
-pub use transaction::{Assuming, Blocking, Found, KeyCounts, RangeVersion, Search};
+pub use transaction::{Assuming, Blocking, Found, KeyCounts, RangeVersion, ReadingAhead, Search};
 pub use transaction::{
     Isolation, LockMode, LockWait, Locked, Savepoint, Scan, ScanOptions, SequenceOptions,
     Transaction, View, is_stale_catalog,

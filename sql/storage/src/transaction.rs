@@ -14,6 +14,7 @@ mod locks;
 mod nested;
 mod own_writes;
 mod program;
+mod read_ahead;
 mod reader;
 mod reads;
 mod requests;
@@ -25,6 +26,7 @@ pub use locks::{LockMode, LockWait, Locked, LockedRow};
 pub use nested::Nested;
 pub use program::assumptions::Assuming;
 pub use program::find::{Found, Search};
+pub use read_ahead::ReadingAhead;
 pub(crate) use reads::unpack;
 pub use reads::{Scan, ScanOptions, View};
 pub use requests::Blocking;
@@ -148,6 +150,7 @@ struct State {
     assumptions: Option<Box<Assumptions>>,
     /// What such a statement has taken from sequences, for its second run.
     unused_values: Vec<Drawn>,
+    read_ahead: read_ahead::ReadAhead,
     /// See [`Transaction::is_committed`].
     is_committed: bool,
 }

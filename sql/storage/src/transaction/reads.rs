@@ -71,6 +71,13 @@ impl Transaction {
             }
         }
         self.count_reads(missing.len());
+        let may_read_ahead = view == View::Statement && self.state().read_ahead.is_allowed;
+        if let ([key], [_], true) = (keys, &missing[..], may_read_ahead)
+            && let Some(value) = Box::pin(self.get_ahead(key)).await?
+        {
+            values[0] = value;
+            return Ok(values);
+        }
         let mut missing = missing.into_iter();
         while !missing.as_slice().is_empty() {
             let (count, place) =
