@@ -2,11 +2,14 @@
 
 import contextlib
 import random
+import re
 import unittest
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import ClassVar
+
+import psycopg
 
 from judge.polling import wait_for
 from judge.sql import Connection, Endpoint, Postgres, SqlServer, outcome
@@ -68,6 +71,52 @@ WRITES = [
 ]
 CONTROL = ["BEGIN", "BEGIN ISOLATION LEVEL REPEATABLE READ", "COMMIT", "COMMIT", "ROLLBACK"]
 CONTROL += ["SAVEPOINT s", "ROLLBACK TO s", "SET CONSTRAINTS ALL DEFERRED"]
+LOOPS = [
+    "FOR n IN 1..80",
+    "FOR n IN 1..80 BY 3",
+    "FOR n IN REVERSE 70..1",
+    "FOR n IN SELECT id FROM post ORDER BY id",
+    "FOR n IN SELECT nextval('author_id_seq') FROM generate_series(1, 70)",
+    "FOREACH n IN ARRAY ARRAY[1, 2, 3, 4, 5, 6, 7, 7, 8, 9, 10, 11, 12, 13, 3, 40, 41]",
+]
+# Each ? is a number from 1 to 90.
+LOOP_STEPS = [
+    "INSERT INTO post (author, score) VALUES (1 + n % 12, total); k := k + 1;",
+    "INSERT INTO post (author) VALUES (CASE n WHEN ? THEN 99 ELSE 1 END), (2); GET DIAGNOSTICS k = ROW_COUNT;",
+    "INSERT INTO author (email) VALUES ('b' || n % (20 + ?)); total := total + FOUND::int;",
+    "INSERT INTO author (id, name) VALUES (1000 + n, CASE n WHEN ? THEN 'bad' END);",
+    "INSERT INTO tag VALUES (n, 'new');",
+    "IF n % 3 = 0 THEN INSERT INTO visit VALUES ('a' || n % 12 + 1, n); END IF;",
+    "SELECT score INTO k FROM post WHERE id = n; total := total + coalesce(k, 7);",
+    "SELECT title INTO label FROM post WHERE id = n + ?; total := total + FOUND::int;",
+    "SELECT email INTO STRICT label FROM author WHERE id = 1 + n / 6;",
+    "IF n = ? THEN total := total + (SELECT count(*) FROM post) + currval('post_id_seq'); END IF;",
+    "IF n % 9 = 0 THEN UPDATE post SET score = 50 WHERE id = n + 1; DELETE FROM tag WHERE post = n; END IF;",
+    "IF n = ? THEN RAISE NOTICE 'at %', total; END IF;",
+    "k := 100 / (n - ?);",
+    "EXIT WHEN n = ?;",
+]
+
+
+def run_routine(connection: Connection, begin: str, routine: str) -> list[object]:
+    """What a client can see of a routine's call, which is then rolled back."""
+    seen: list[object] = []
+
+    def note(notice: psycopg.errors.Diagnostic) -> None:
+        seen.append(notice.message_primary)
+
+    connection.execute(f"{routine}; SELECT setval('author_id_seq', 12), setval('post_id_seq', 60)")
+    connection.add_notice_handler(note)
+    connection.execute(begin)
+    try:
+        seen += connection.execute("SELECT run()")
+        for table in TABLES:
+            seen += connection.execute(f"SELECT * FROM {table} ORDER BY 1, 2")
+    except psycopg.Error as error:
+        seen += [error.sqlstate, error.diag.message_detail, re.findall(r"line (\d+)", error.diag.context or "")[-1:]]
+    connection.execute("ROLLBACK")
+    connection.remove_notice_handler(note)
+    return seen
 
 
 class Programs(unittest.TestCase):
@@ -127,6 +176,60 @@ class Programs(unittest.TestCase):
         self.assertEqual(outcome(self.ours, "SELECT count(*) FROM staging UNION ALL SELECT count(*) FROM journal"), [(200,), (2800,)])
         duplicate = "DO $$ BEGIN TRUNCATE staging; FOR n IN 1..9 LOOP INSERT INTO staging VALUES (n % 8); END LOOP; END $$"
         self.assertEqual(outcome(self.ours, duplicate), "23505")
+
+    def test_the_iterations_of_a_loop_share_requests(self) -> None:
+        self.ours.execute("INSERT INTO post (author) SELECT 1 FROM generate_series(1, 400)")
+        for body in ("INSERT INTO post (author) VALUES (1 + n % 9)", "SELECT title INTO found FROM post WHERE id = n"):
+            with self.subTest(body=body):
+                block = f"DO $$ DECLARE found text; BEGIN FOR n IN 1..400 LOOP {body}; END LOOP; END $$"
+                self.assertLess(self.requests(partial(self.ours.execute, block)), 30)
+
+    def test_random_loops_agree(self) -> None:
+        for seed in range(60 if QUICK else 1500):
+            rng = random.Random(seed)
+            body = "\n".join(rng.choices(LOOP_STEPS, k=rng.randint(1, 3)))
+            while "?" in body:
+                body = body.replace("?", str(rng.randint(1, 90)), 1)
+            loop = f"{rng.choice(LOOPS)} LOOP\n{body}\nEND LOOP;"
+            if rng.random() < 0.15:
+                loop = f"BEGIN {loop} EXCEPTION WHEN OTHERS THEN total := total + 1000; END;"
+            routine = f"""CREATE OR REPLACE FUNCTION run() RETURNS text LANGUAGE plpgsql AS $$
+                DECLARE total int := 0; k int := 0; label text; n int; BEGIN\n{loop} RETURN concat_ws(' ', total, k, label); END $$"""
+            begin = rng.choice(["BEGIN", "BEGIN", "BEGIN ISOLATION LEVEL REPEATABLE READ", "BEGIN ISOLATION LEVEL SERIALIZABLE"])
+            ours, theirs = (run_routine(connection, begin, routine) for connection in (self.ours, self.theirs))
+            self.assertEqual(ours, theirs, f"seed {seed}: {begin}; {loop}")
+
+    def test_a_queued_insert_waits_for_a_lock_and_leaves_no_gap(self) -> None:
+        other = self.enterContext(self.server.connect())
+        pid = self.ours.info.backend_pid
+        block = "DO $$ BEGIN FOR n IN 1..50 LOOP INSERT INTO author (email) VALUES ('b' || n); END LOOP; END $$"
+        other.execute("BEGIN; INSERT INTO author VALUES (1000, 'b20')")
+        with ThreadPoolExecutor() as threads:
+            waiting = threads.submit(self.ours.execute, block)
+            blocked = f"SELECT FROM pg_stat_activity WHERE pid = {pid} AND wait_event_type = 'Lock'"
+            with self.server.connect() as observer:
+                wait_for("the lock wait", lambda: observer.execute(blocked).rowcount)
+            other.execute("ROLLBACK")
+            waiting.result()
+        self.assertEqual(outcome(self.ours, "SELECT count(*) FROM author WHERE email = 'b' || id - 12"), [(50,)])
+
+    def test_a_loop_sees_commits_after_a_wait_or_a_repeated_key(self) -> None:
+        other = self.enterContext(self.server.connect())
+        # The first loop has read ahead beyond row 11 when it waits. The second polls that row.
+        wait = "IF n = 10 THEN PERFORM pg_advisory_xact_lock(2); PERFORM pg_advisory_xact_lock(1); END IF;"
+        for number, loop in enumerate([
+            f"FOR n IN 1..11 LOOP SELECT score INTO seen FROM post WHERE id = n; {wait} END LOOP",
+            "PERFORM pg_advisory_xact_lock(2); WHILE seen < 100 OR key < 11 LOOP key := least(key + 1, 11);"
+            " SELECT score INTO seen FROM post WHERE id = key; END LOOP",
+        ]):  # fmt: skip
+            other.execute("UPDATE post SET score = 0; SELECT pg_advisory_lock(1)")
+            block = f"DO $$ DECLARE seen int := 0; key int := 0; BEGIN {loop}; ASSERT seen = 100; END $$"
+            with self.subTest(number), ThreadPoolExecutor() as threads:
+                running = threads.submit(self.ours.execute, block)
+                wait_for("the loop", lambda: other.execute("SELECT FROM pg_locks WHERE locktype = 'advisory' AND objid = 2").rowcount)
+                other.execute("UPDATE post SET score = 100 WHERE id = 11")
+                other.execute("SELECT pg_advisory_unlock(1)")
+                running.result()
 
     def test_random_statements_agree(self) -> None:
         modes = ["", "SET enable_programs = off", "SET plan_cache_mode = force_generic_plan"]

@@ -45,6 +45,8 @@ pub(crate) struct Plan {
     pub(crate) is_constant: bool,
     /// Set if it can [make assumptions](super::assuming).
     pub(super) assuming: Option<Backoff>,
+    /// Set for an insert that a routine's loop may run later: the number of its rows.
+    pub(super) queued_rows: Option<usize>,
     /// For `CALL`, the procedure and the positions of its output arguments. Running the plan only
     /// computes its input.
     pub(crate) call: Option<(Function, Vec<usize>)>,
@@ -177,6 +179,10 @@ impl Plan {
             indexes.any(|index| index.predicate.is_some() || index.columns().is_none());
         let is_short = has_plain_input && call.is_none() && operation.is_short();
         let can_assume = matches!(&operation, Operation::Insert(insert) if insert.can_assume());
+        let queued_rows = match &operation {
+            Operation::Insert(insert) if is_short && can_assume => insert.queued_rows(),
+            _ => None,
+        };
         let is_constant = has_only_plain_constants(statement)
             && bound
                 .columns
@@ -196,6 +202,7 @@ impl Plan {
             is_short,
             is_constant,
             assuming: (is_short && can_assume).then(Backoff::default),
+            queued_rows,
             is_self_contained: ctes.is_empty()
                 && matches!(
                     &operation,
@@ -291,6 +298,11 @@ impl Plan {
             context.transaction().expect_point_access();
             context.transaction().trust_catalog_if_guarded(descriptors);
         }
+    }
+
+    /// Whether it only reads one row by its primary key.
+    pub(super) fn can_read_ahead(&self) -> bool {
+        self.is_short && self.is_self_contained && self.can_suspend() && !self.effects.any()
     }
 
     /// The input of `CALL`.

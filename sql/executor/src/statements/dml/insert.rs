@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use sql_planner::effects::RowCheck;
-use sql_planner::internal::{Expr, InsertSource, OnConflict};
+use sql_planner::internal::{Expr, ExprKind, InsertSource, OnConflict};
 use sql_planner::objects::Event;
 use sql_storage::Place;
-use sql_types::internal::{Datum, Result};
+use sql_types::internal::{Datum, Result, Volatility};
 
 use super::upsert::{Upsert, arbiters};
 use super::{Handoff, Returning, Target, assigned_columns, default_values};
@@ -19,6 +19,9 @@ use crate::evaluation::{Context, Rows};
 use crate::foundation::Row;
 use crate::foundation::short::are_short;
 use crate::statements::plan::Input;
+
+/// The volatile functions whose results do not depend on the time of the call.
+const UNTIMED_FUNCTIONS: [&str; 3] = ["gen_random_uuid", "nextval", "random"];
 
 pub(crate) struct Insert {
     rules: Arc<Rules>,
@@ -121,6 +124,26 @@ impl Insert {
         self.upsert.is_none()
             && self.rules.partitions.is_none()
             && Place::of_storage(self.rules.table.storage) == Place::HOME
+    }
+
+    /// The number of rows of a short insert that returns nothing, and has the same effect if it
+    /// runs later.
+    pub(crate) fn queued_rows(&self) -> Option<usize> {
+        let Source::Values(rows) = &self.source else {
+            return None;
+        };
+        let is_timed = |node: &Expr| {
+            matches!(
+                &node.kind,
+                ExprKind::Call(function) if function.volatility == Volatility::Volatile
+                    && !UNTIMED_FUNCTIONS.contains(&function.name)
+            )
+        };
+        let values = rows.iter().flatten().flatten();
+        let mut nodes = values
+            .chain(self.rules.expressions())
+            .flat_map(Expr::descendants);
+        (self.returning.is_empty() && !nodes.any(is_timed)).then_some(rows.len())
     }
 
     /// For `EXPLAIN`: the table, and the query that supplies the rows.

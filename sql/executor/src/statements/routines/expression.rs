@@ -15,6 +15,7 @@ pub(super) struct Expression {
     pub(super) ty: Type,
     /// Whether it calls a routine that is declared `STABLE`.
     pub(super) calls_stable_routine: bool,
+    pub(super) is_volatile: bool,
     value: Operands,
     edits: Option<Edits>,
 }
@@ -64,6 +65,7 @@ impl Expression {
         Self {
             ty: expr.ty,
             calls_stable_routine: expr.descendants().any(is_stable_routine),
+            is_volatile: expr.is_volatile(),
             value: Operands::new(vec![expr.clone()], variables),
             edits: Edits::new(expr, variables),
         }

@@ -9,6 +9,7 @@ use sql_types::internal::{
     CastContext, Datum, Error, NO_TYPMOD, Result, Type, TypeArena, can_cast, sqlstate,
 };
 
+use super::batching::Batch;
 use super::frame::{Frame, convert};
 use super::loops::LoopRows;
 use super::program::{
@@ -42,6 +43,7 @@ pub(super) struct Interpreter<'a> {
     protected: usize,
     /// The enclosing loops over queries, outermost first.
     pub(super) loops: Vec<LoopRows>,
+    pub(super) batch: Option<Batch>,
     result: Type,
     /// Present if the routine returns a set.
     set: Option<(Vec<Datum>, Budget)>,
@@ -114,6 +116,7 @@ impl<'a> Interpreter<'a> {
             control,
             protected: 0,
             loops: Vec::new(),
+            batch: None,
             result: Type::Void,
             set: None,
             row_count: 0,
@@ -124,6 +127,11 @@ impl<'a> Interpreter<'a> {
 
     pub(super) fn control(&mut self) -> Option<&mut dyn Control> {
         (self.control.is_some() && self.protected == 0).then_some(self)
+    }
+
+    /// Whether one of the routine's own blocks may handle an error.
+    pub(super) fn is_protected(&self) -> bool {
+        self.protected > 0
     }
 
     /// Whether the routine runs entirely within its caller's transaction.
@@ -473,9 +481,13 @@ impl<'a> Interpreter<'a> {
         self.scope.interrupt.check()?;
         for (line, step) in steps {
             self.line = *line;
-            match self.step(step)? {
-                Flow::Next => {}
-                flow => return Ok(flow),
+            let flow = if self.batch.is_none() || step.is_part_of_batch() {
+                self.step(step)?
+            } else {
+                self.unbatched(|own| own.step(step))?
+            };
+            if !matches!(flow, Flow::Next) {
+                return Ok(flow);
             }
         }
         Ok(Flow::Next)
@@ -603,7 +615,10 @@ impl<'a> Interpreter<'a> {
         } else {
             Consumer::AllRows
         };
-        let mut executed = self.execute(source, consumer)?;
+        let mut executed = match source {
+            Source::Static(sql) if self.batch.is_some() => self.run_batched(sql, consumer)?,
+            _ => self.execute(source, consumer)?,
+        };
         match executed.count {
             Some(rows) if is_static => self.count(rows),
             rows => self.row_count = rows.unwrap_or(0),
@@ -680,7 +695,7 @@ fn sql_statements(program: &Program) -> impl Iterator<Item = (usize, &Sql)> {
             ..
         } = step
         {
-            Some((*line, sql))
+            Some((*line, &**sql))
         } else {
             None
         }

@@ -43,6 +43,11 @@ impl LoopRows {
         Ok(self.fetched.pop_front())
     }
 
+    /// Whether the next row has yet to be computed, which may have side effects.
+    fn must_run_query(&self) -> bool {
+        self.fetched.is_empty() && self.rest.is_some() && !self.is_complete
+    }
+
     fn fetch(&mut self, count: usize, context: &Context) -> Result<()> {
         let Some(rest) = &mut self.rest else {
             return Ok(());
@@ -83,17 +88,17 @@ impl LoopRows {
 impl Interpreter<'_> {
     pub(super) fn repeat(&mut self, label: &str, kind: &Loop, steps: &Steps) -> Result<Flow> {
         match kind {
-            Loop::While(condition) => {
+            Loop::While(condition) => self.batched(|own| {
                 while condition
                     .as_ref()
-                    .map_or(Ok(true), |condition| self.is_true(condition))?
+                    .map_or(Ok(true), |condition| own.is_true(condition))?
                 {
-                    if let ControlFlow::Break(flow) = self.iterate(label, steps)? {
+                    if let ControlFlow::Break(flow) = own.iterate(label, steps)? {
                         return Ok(flow);
                     }
                 }
                 Ok(Flow::Next)
-            }
+            }),
             Loop::Integers {
                 name,
                 is_reverse,
@@ -202,6 +207,9 @@ impl Interpreter<'_> {
         });
         let mut packed = None;
         let outcome = self.repeat_while(label, steps, |own| {
+            if own.loops[position].must_run_query() {
+                own.settle()?;
+            }
             match own.loops[position].next(later_rows, &own.context)? {
                 Some(row) => own
                     .assign_row(targets, &columns, &mut packed, row)
@@ -247,14 +255,15 @@ impl Interpreter<'_> {
         mut advance: impl FnMut(&mut Self) -> Result<bool>,
     ) -> Result<Flow> {
         let mut is_found = false;
-        let mut outcome = Flow::Next;
-        while advance(self)? {
-            is_found = true;
-            if let ControlFlow::Break(flow) = self.iterate(label, steps)? {
-                outcome = flow;
-                break;
+        let outcome = self.batched(|own| {
+            while advance(own)? {
+                is_found = true;
+                if let ControlFlow::Break(flow) = own.iterate(label, steps)? {
+                    return Ok(flow);
+                }
             }
-        }
+            Ok(Flow::Next)
+        })?;
         self.frame.set_found(is_found);
         Ok(outcome)
     }

@@ -5,6 +5,7 @@
 //! own statements run.
 
 mod aggregate;
+mod batching;
 mod expression;
 mod frame;
 mod interpreter;

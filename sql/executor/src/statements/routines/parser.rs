@@ -37,7 +37,7 @@ fn parse_body(body: &str, language: Language, memory: &Memory) -> Result<Program
     let parsed = match language {
         Language::Sql => syntax::parse(body).map(|statements| {
             let step = |(range, statement): (std::ops::Range<usize>, _)| Step::Execute {
-                source: Source::Static(Sql::new(&body[range], statement)),
+                source: Source::Static(Sql::new(&body[range], statement).into()),
                 into: Vec::new(),
                 is_strict: false,
             };

@@ -91,7 +91,7 @@ pub(super) struct Cursor {
 
 /// Where rows come from.
 pub(super) enum Source {
-    Static(Sql),
+    Static(Arc<Sql>),
     /// `EXECUTE text USING values`.
     Dynamic(Sql, Vec<Sql>),
     /// With its arguments, in the order of the parameters.

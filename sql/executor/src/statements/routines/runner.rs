@@ -57,6 +57,23 @@ pub(super) enum Consumer {
     Cursor,
 }
 
+/// Whether a statement may [make assumptions](crate::statements::assuming).
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Shortcut {
+    Allowed,
+    /// They have been wrong in an earlier attempt.
+    Failed,
+}
+
+impl Executed {
+    pub(super) fn of_count(rows: u64) -> Self {
+        Self {
+            count: Some(rows),
+            ..Self::default()
+        }
+    }
+}
+
 /// The values of `USING`. Without them, a statement reads the routine's variables.
 type Values<'a> = Option<&'a [(Datum, Type)]>;
 
@@ -113,52 +130,63 @@ impl Interpreter<'_> {
             ));
         }
         let cached = self.cached_plan(scope, sql)?;
-        let positions = cached.variables.iter().map(|(position, _)| *position);
-        let parameters = positions.map(|own| self.frame.variables[own].value.get().clone());
-        Ok((cached.plan.clone(), parameters.collect()))
+        Ok((cached.plan.clone(), self.parameters_of(&cached)))
     }
 
-    /// The plan of a statement that reads the routine's variables.
-    fn cached_plan(&self, scope: &Scope, sql: &Sql) -> Result<Arc<CachedPlan>> {
+    pub(super) fn parameters_of(&self, cached: &CachedPlan) -> Vec<Datum> {
+        let positions = cached.variables.iter().map(|(position, _)| *position);
+        positions
+            .map(|own| self.frame.variables[own].value.get().clone())
+            .collect()
+    }
+
+    /// The plan of a statement that reads the routine's variables, if it has one already.
+    pub(super) fn known_plan(&self, scope: &Scope, sql: &Sql) -> Option<Arc<CachedPlan>> {
         let mut plans = lock(&sql.plans);
-        let variables = &self.frame.variables;
         plans.retain(|cached| cached.plan.is_valid(scope));
         let is_same = |(position, ty): &(usize, Type)| {
-            variables
-                .get(*position)
-                .is_some_and(|own| (own.ty, own.ty.version()) == (*ty, ty.version()))
+            let variable = self.frame.variables.get(*position);
+            variable.is_some_and(|own| (own.ty, own.ty.version()) == (*ty, ty.version()))
         };
-        let position = plans.iter().position(|cached| {
+        let cached = plans.iter().find(|cached| {
             cached.tables == self.frame.tables && cached.variables.iter().all(is_same)
-        });
-        if position.is_none() {
-            let bindings = Arc::new(Bindings {
-                frame: self.frame.clone(),
-                used: Some(Mutex::default()),
-            });
-            let scope = Scope {
-                bindings: Some(bindings.clone()),
-                ..scope.clone()
-            };
-            let plan = Arc::new(Plan::new(scope, planned(sql)?, &[])?);
-            let used = bindings.used.iter().flat_map(|used| lock(used).clone());
-            let used = Vec::from_iter(used);
-            let expression = plan.as_expression().map(|own| Expression::new(own, &used));
-            let variables = Vec::from_iter(used.iter().map(|own| (*own, variables[*own].ty)));
-            plan.types.keep(variables.iter().map(|(_, ty)| *ty));
-            plans.truncate(PLANS_PER_STATEMENT_MAX - 1);
-            let cached = CachedPlan {
-                plan,
-                variables,
-                tables: self.frame.tables.clone(),
-                expression,
-            };
-            plans.insert(0, Arc::new(cached));
-        }
-        let cached = &plans[position.unwrap_or(0)];
+        })?;
         // The result may outlive the plan.
         scope.types.keep_all_of(&cached.plan.types);
-        Ok(cached.clone())
+        Some(cached.clone())
+    }
+
+    /// Like [`Self::known_plan`], but makes one otherwise.
+    fn cached_plan(&self, scope: &Scope, sql: &Sql) -> Result<Arc<CachedPlan>> {
+        if let Some(known) = self.known_plan(scope, sql) {
+            return Ok(known);
+        }
+        let bindings = Arc::new(Bindings {
+            frame: self.frame.clone(),
+            used: Some(Mutex::default()),
+        });
+        let bound_scope = Scope {
+            bindings: Some(bindings.clone()),
+            ..scope.clone()
+        };
+        let plan = Arc::new(Plan::new(bound_scope, planned(sql)?, &[])?);
+        let used = bindings.used.iter().flat_map(|used| lock(used).clone());
+        let used = Vec::from_iter(used);
+        let expression = plan.as_expression().map(|own| Expression::new(own, &used));
+        let variables = &self.frame.variables;
+        let variables = Vec::from_iter(used.iter().map(|own| (*own, variables[*own].ty)));
+        plan.types.keep(variables.iter().map(|(_, ty)| *ty));
+        scope.types.keep_all_of(&plan.types);
+        let cached = Arc::new(CachedPlan {
+            plan,
+            variables,
+            tables: self.frame.tables.clone(),
+            expression,
+        });
+        let mut plans = lock(&sql.plans);
+        plans.truncate(PLANS_PER_STATEMENT_MAX - 1);
+        plans.insert(0, cached.clone());
+        Ok(cached)
     }
 
     /// The expression of a plan, if it can be evaluated without a statement.
@@ -169,6 +197,13 @@ impl Interpreter<'_> {
         expression.filter(|own| !(self.can_write && own.calls_stable_routine))
     }
 
+    fn settle_before(&mut self, expression: &Expression) -> Result<()> {
+        if expression.is_volatile || expression.calls_stable_routine {
+            self.settle()?;
+        }
+        Ok(())
+    }
+
     pub(super) fn assign(&mut self, target: &Path, source: &Sql) -> Result<()> {
         let context = self.context();
         let (value, ty) = if let Ok(cached) = self.cached_plan(&context.scope, source)
@@ -176,6 +211,7 @@ impl Interpreter<'_> {
             && let Some((position, taken)) = self.frame.find(target)
             && taken == target.len()
         {
+            self.settle_before(expression)?;
             match expression.evaluate_for(position, &mut self.frame, &context)? {
                 Some(value) => (value, expression.ty),
                 None => return Ok(()),
@@ -191,6 +227,7 @@ impl Interpreter<'_> {
         if let Ok(cached) = self.cached_plan(&context.scope, sql)
             && let Some(expression) = self.expression(&cached)
         {
+            self.settle_before(expression)?;
             return Ok((expression.evaluate(&self.frame, &context)?, expression.ty));
         }
         let Executed {
@@ -275,6 +312,17 @@ impl Interpreter<'_> {
         values: Values,
         consumer: Consumer,
     ) -> Result<Executed> {
+        self.unbatched(|own| own.run_statement(sql, values, consumer, Shortcut::Allowed))
+    }
+
+    /// The caller has settled what the statement depends on.
+    pub(super) fn run_statement(
+        &mut self,
+        sql: &Sql,
+        values: Values,
+        consumer: Consumer,
+        mut shortcut: Shortcut,
+    ) -> Result<Executed> {
         let context = self.context();
         // The calling statement can be restarted until its catalog has been verified.
         if !context.transaction().is_statement_finished() {
@@ -304,7 +352,7 @@ impl Interpreter<'_> {
                     scope.refresh_catalog().await?;
                 }
                 let error = match self
-                    .attempt(&mut scope, sql, values, consumer, restarts == 0)
+                    .attempt(&mut scope, sql, values, consumer, shortcut)
                     .await
                 {
                     Ok(done) => return Ok(Some(done)),
@@ -324,6 +372,7 @@ impl Interpreter<'_> {
             let Some((mut executed, call)) = result? else {
                 start.restore(&mut session.variables());
                 restarts += 1;
+                shortcut = Shortcut::Failed;
                 continue;
             };
             if matches!(consumer, Consumer::Loop(_))
@@ -374,7 +423,7 @@ impl Interpreter<'_> {
         sql: &Sql,
         values: Values<'_>,
         consumer: Consumer,
-        is_first: bool,
+        shortcut: Shortcut,
     ) -> Result<(Executed, Option<Arc<Plan>>)> {
         let is_query = matches!(
             sql.statement,
@@ -441,7 +490,9 @@ impl Interpreter<'_> {
                     _ if let Destination::Explain(options) = destination => {
                         Box::pin(Outcome::explained(&plan, &context, *options)).await?
                     }
-                    _ if is_first && let Some(assuming) = plan.start_assuming(&context) => {
+                    _ if shortcut == Shortcut::Allowed
+                        && let Some(assuming) = plan.start_assuming(&context) =>
+                    {
                         let outcome = plan.run_assuming(&context).await?;
                         plan.trust_catalog_after_insert(&context);
                         plan.confirmed(assuming.confirm().await)?;
@@ -491,10 +542,7 @@ impl Interpreter<'_> {
                 while let Some(batch) = rows.next_batch().await? {
                     count += batch.len() as u64;
                 }
-                Executed {
-                    count: Some(count),
-                    ..Executed::default()
-                }
+                Executed::of_count(count)
             }
             Outcome::Rows {
                 columns,

@@ -120,7 +120,7 @@ impl Parser<'_> {
             }
         }
         Ok(Step::Execute {
-            source: Source::Static(Sql::statement(&text)?),
+            source: Source::Static(Sql::statement(&text)?.into()),
             into,
             is_strict,
         })
@@ -149,7 +149,8 @@ impl Parser<'_> {
 
     fn source(&mut self, stop: &str) -> Result<Source> {
         if !self.input.eat("execute") {
-            return Sql::statement(self.input.until(&[stop])?).map(Source::Static);
+            let sql = Sql::statement(self.input.until(&[stop])?)?;
+            return Ok(Source::Static(sql.into()));
         }
         let text = self.expression(&["using", stop])?;
         Ok(Source::Dynamic(
