@@ -77,6 +77,7 @@ def mistakes_are_named() -> None:
             (SINK + "help = true", 'no setting "help"'),
             (SINK + 'once = "yes"', "once must be true or false"),
             (SINK + "name = true", "name must be a string"),
+            (SINK + 'name = "my carts"', "--name"),
             (SINK + "retry-for = -1", "retry-for"),
             (SINK + f'password-file = "{folder}/missing"', "missing"),
             (SINK + 'password = "hunter2', "line 4"),

@@ -7,6 +7,7 @@ Both counts come from one process, by the method of request_instructions.py. A h
 """
 
 import sys
+import tempfile
 
 from perf.request_instructions import RISE_MAX, TRIES, Counted, counted
 
@@ -32,7 +33,10 @@ def catch_up(server: Counted) -> None:
 def main() -> None:
     ratios = []
     for cores in ROWS:
-        with counted(sys.argv[1], cores, []) as server:
+        with (
+            tempfile.TemporaryDirectory() as folder,
+            counted(sys.argv[1], cores, ["--dir", folder, "--durability", "periodic:1000"]) as server,
+        ):
             plain = measure(server, cores)
             reply = server.client.call("SINK", "CREATE", "rows", "key:", "READTHROUGH", 100, 0)
             assert reply == b"OK", reply

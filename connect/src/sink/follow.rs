@@ -41,7 +41,7 @@ pub(crate) fn run(options: &SinkOptions) -> Result<()> {
     options.heartbeat.start()?;
     let location = Arc::new(location);
     cluster.probes_without_loading = options.read_through;
-    let is_continuous = !options.once && !options.drop;
+    let is_continuous = !options.once && !options.drop && !options.reset;
     for signal in [SIGTERM, SIGINT] {
         signal_hook::flag::register_conditional_shutdown(
             signal,
@@ -65,13 +65,16 @@ pub(crate) fn run(options: &SinkOptions) -> Result<()> {
         options.endpoints.retry_limit(is_continuous),
         |has_progressed| {
             let mut table = Table {
-                database: location.open(!options.drop)?,
+                database: location.open(!options.drop && !options.reset)?,
                 name: &options.endpoints.table,
                 prefix: &options.prefix,
             };
             cluster.attempt(|cluster| {
                 if options.drop {
                     return drop_sink(options, &mut table, cluster);
+                }
+                if options.reset {
+                    return reset_sink(options, &mut table, cluster);
                 }
                 let name = create_sink(options, &mut table, cluster, was_registered)?;
                 if !std::mem::replace(&mut was_registered, true) {
@@ -125,25 +128,72 @@ fn create_sink(
         table.create()?;
         registry::reset_cursors(table)?;
     }
-    let mut create = ArgList::of(&["SINK", "CREATE", &name, table.prefix]);
+    cluster.owner(0)?.call(&create_request(options, &name))?;
+    table.database.execute("COMMIT")?;
+    Ok(name)
+}
+
+fn create_request(options: &SinkOptions, name: &str) -> ArgList {
+    let mut create = ArgList::of(&["SINK", "CREATE", name, &options.prefix]);
     if options.read_through {
         create.push("READTHROUGH");
         create.push(options.load_timeout_ms.to_string());
         create.push(options.absent_ms.to_string());
     }
-    cluster.owner(0)?.call(&create)?;
+    if options.reset {
+        create.push("RESET");
+    }
+    create
+}
+
+/// The next start copies the keys that are in memory, as for a new sink.
+fn reset_sink(options: &SinkOptions, table: &mut Table<'_>, cluster: &mut Cluster) -> Result<()> {
+    let name = lock_existing(options, table, cluster)?;
+    if !options.take_over && may_have_keys(cluster, table.prefix)? {
+        return Err(Error::Fatal(format!(
+            "the keys in memory could overwrite newer rows of {}; run FLUSHDB first to continue \
+             from the rows, or pass --take-over to keep the keys",
+            table.name
+        )));
+    }
+    registry::remove(table)?;
+    registry::insert(table, &cluster.config.namespace, &name)?;
+    cluster.owner(0)?.call(&create_request(options, &name))?;
     table.database.execute("COMMIT")?;
-    Ok(name)
+    log!("reset sink {name}; start its connector again");
+    Ok(())
+}
+
+/// Locks the registry, and returns the name of a sink that must be in it.
+fn lock_existing(
+    options: &SinkOptions,
+    table: &mut Table<'_>,
+    cluster: &Cluster,
+) -> Result<String> {
+    let name = registry::lock(table, &cluster.config.namespace, options.name.as_deref())?;
+    name.ok_or_else(|| {
+        Error::Fatal(format!(
+            "{} has no sink with the prefix {:?}",
+            table.name, table.prefix
+        ))
+    })
+}
+
+fn may_have_keys(cluster: &mut Cluster, prefix: &str) -> Result<bool> {
+    let mut has_keys = false;
+    let scanned = scan::keys(cluster, &scan::prefix_pattern(prefix, 0), |keys| {
+        has_keys |= !keys.is_empty();
+        Ok(())
+    });
+    match scanned {
+        // The user lacks `+scan`.
+        Err(Error::Fatal(_)) => Ok(true),
+        other => other.map(|()| has_keys),
+    }
 }
 
 fn drop_sink(options: &SinkOptions, table: &mut Table<'_>, cluster: &mut Cluster) -> Result<()> {
-    let Some(name) = registry::lock(table, &cluster.config.namespace, options.name.as_deref())?
-    else {
-        return Err(Error::Fatal(format!(
-            "{} has no sink with the prefix {:?}",
-            table.name, table.prefix
-        )));
-    };
+    let name = lock_existing(options, table, cluster)?;
     registry::remove(table)?;
     let leader = cluster.owner(0)?;
     leader.send(&ArgList::of(&["SINK", "DROP", &name]).request())?;
@@ -234,7 +284,7 @@ impl Session<'_> {
             request.push(&self.cursor);
             let mut page = Page::parse(&self.cluster.owner(partition)?.call(&request)?)?;
             let sink = sink_of(&page.cursor);
-            if self.is_cursor_foreign(sink) && !self.prepare_takeover(sink)? {
+            if self.is_cursor_foreign(sink) && !self.prepare_takeover(&page)? {
                 continue;
             }
             let starts_copy = sink_of(&self.cursor) != sink || !page.flushed.is_empty();
@@ -271,14 +321,22 @@ impl Session<'_> {
     /// The stored cursor is not from the server's sink: either the server has lost its data, or
     /// another cluster writes the table. Fails on evidence of the latter. Returns false if a
     /// competing connector has taken over first.
-    fn prepare_takeover(&mut self, sink: Option<SinkId>) -> Result<bool> {
+    fn prepare_takeover(&mut self, page: &Page) -> Result<bool> {
+        let sink = sink_of(&page.cursor);
         // This server still has its sink, so it has lost nothing.
         if *self.own_sink == sink {
             return Err(self.shared_table());
         }
-        // A connector that has followed this server has seen it lose its data.
-        let is_allowed =
-            self.options.take_over || self.own_sink.is_some() || !self.may_have_keys()?;
+        let is_allowed = if self.options.take_over {
+            true
+        } else if self.options.read_through {
+            // Until the server had the sink again, an `INCR` started from zero instead of its row.
+            // A flush removes such a key from memory, but not from the page.
+            page.changes.is_empty() && !may_have_keys(self.cluster, self.table.prefix)?
+        } else {
+            // A connector that has followed this server has seen it lose its data.
+            self.own_sink.is_some() || !may_have_keys(self.cluster, self.table.prefix)?
+        };
         for _ in 0..=LATE_COMMITS_MAX {
             sleep(STANDBY_INTERVAL);
             let previous = std::mem::replace(&mut self.cursor, registry::cursor(&mut self.table)?);
@@ -286,12 +344,7 @@ impl Session<'_> {
                 return Ok(false);
             }
             if previous == self.cursor && !is_allowed {
-                return Err(Error::Fatal(format!(
-                    "another cluster wrote {}, or this one has lost its data, so its keys could \
-                     overwrite newer rows; pass --take-over to go ahead, or run SINK DROP {} and \
-                     use another --table",
-                    self.table.name, self.name
-                )));
+                return Err(self.takeover_refused());
             }
             if previous == self.cursor {
                 log!(
@@ -305,21 +358,17 @@ impl Session<'_> {
         Err(self.shared_table())
     }
 
-    fn may_have_keys(&mut self) -> Result<bool> {
-        let mut has_keys = false;
-        let scanned = scan::keys(
-            self.cluster,
-            &scan::prefix_pattern(self.table.prefix, 0),
-            |keys| {
-                has_keys |= !keys.is_empty();
-                Ok(())
-            },
-        );
-        match scanned {
-            // The user lacks `+scan`.
-            Err(Error::Fatal(_)) => Ok(true),
-            other => other.map(|()| has_keys),
-        }
+    fn takeover_refused(&self) -> Error {
+        let alternative = if self.options.read_through {
+            "run FLUSHDB and `connect sink --reset` to continue from the rows".to_owned()
+        } else {
+            format!("run SINK DROP {} and use another --table", self.name)
+        };
+        Error::Fatal(format!(
+            "another cluster wrote {}, or this one has lost its data, so its keys could overwrite \
+             newer rows; pass --take-over to go ahead, or {alternative}",
+            self.table.name
+        ))
     }
 
     fn shared_table(&self) -> Error {

@@ -29,7 +29,7 @@ pub(crate) struct SinkOptions {
     pub(super) prefix: String,
     /// The sink's name in Corewheel; no other table may use it [default: derived from the table and
     /// prefix]
-    #[arg(long)]
+    #[arg(long, value_parser = parse_name)]
     pub(super) name: Option<String>,
     /// Exit once the table has caught up; the server keeps retaining changes
     #[arg(long)]
@@ -64,6 +64,10 @@ pub(crate) struct SinkOptions {
     /// Remove the sink and exit; its rows stay
     #[arg(long, conflicts_with = "once")]
     pub(super) drop: bool,
+    /// Discard a read-through sink's cursor and backlog, as after a restore, and exit; unlike
+    /// --drop, this never lets keys look absent
+    #[arg(long, requires = "read_through", conflicts_with_all = ["once", "drop"])]
+    pub(super) reset: bool,
     #[command(flatten)]
     pub(super) heartbeat: HeartbeatOptions,
     #[command(flatten)]
@@ -138,6 +142,15 @@ impl Endpoints {
             RETRY_SECONDS
         }))
     }
+}
+
+/// The server's rule, so that `run --check` applies it too.
+fn parse_name(text: &str) -> std::result::Result<String, &'static str> {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
+    let is_valid = (1..=63).contains(&text.len()) && text.bytes().all(is_allowed);
+    is_valid
+        .then(|| text.to_owned())
+        .ok_or("use up to 63 letters, digits, hyphens, underscores and periods")
 }
 
 /// Such a name is safe between double quotes, and leaves space for the suffixes of index and sink

@@ -16,8 +16,9 @@ pub(crate) const LINK_SUSPENDED: &str = "this data was restored, recovered or co
     the original, unlink, empty the namespace and link again, or run `corewheel region resume \
     --nothing-lost` if it was only moved";
 pub const SINK_SUSPENDED: &str = "this data was restored, recovered or copied, and could overwrite \
-    newer rows; to replace the original, run `connect load --replace` and `connect sink --drop`, \
-    or `corewheel region resume --nothing-lost` if it was only moved";
+    newer rows; to replace the original, run `connect load --replace` and `connect sink --drop` \
+    (with --read-through, FLUSHDB and `connect sink --reset`), or `corewheel region resume \
+    --nothing-lost` if it was only moved";
 
 /// One link or sink on one core, or the sum over several. Groups exchange it, so its layout is
 /// fixed.

@@ -7,6 +7,7 @@ use crate::connectors::{Kind, Report};
 use crate::mesh::scatter_gather::{CoreQuery, CoreResponse};
 use base::request::Request;
 use netio::Kernel;
+use persistence::records;
 use regions::{Node, edits, status};
 use replication::CallError;
 use shards::change_index::{Definition, ReadThrough, Sink, SinkCursor, Strategy};
@@ -99,18 +100,10 @@ fn run<K: Kernel>(
             definition.counters.push(args[0].to_vec());
             Ok(())
         }),
-        "sink|create" => {
-            let settings = read_through::parse_settings(&args[2..])?;
-            if settings.is_some() {
-                ctx.shared()
-                    .feature_level()
-                    .require(FeatureLevel::V6, "a read-through sink")
-                    .map_err(|error| error.to_string())?;
-            }
-            edit(ctx, request, (args[1], access_of(settings)), |definition| {
-                edits::create_sink(definition, args[0], args[1], settings)
-            })
-        }
+        "sink|create" if args.len() > 2 => read_through::create(ctx, request),
+        "sink|create" => edit(ctx, request, (args[1], Access::Read), |definition| {
+            edits::create_sink(definition, args[0], args[1], None)
+        }),
         "sink|drop" => {
             let sink = named_sink(ctx, request)?;
             let access = access_of(sink.read_through);
@@ -144,7 +137,7 @@ fn access_of(settings: Option<ReadThrough>) -> Access {
     settings.map_or(Access::Read, |_| Access::ReadWrite)
 }
 
-fn authorize<K: Kernel>(
+pub(super) fn authorize<K: Kernel>(
     ctx: &mut CommandContext<'_, K>,
     request: &Request,
     prefix: &[u8],
@@ -191,7 +184,7 @@ fn named_sink<K: Kernel>(ctx: &CommandContext<'_, K>, request: &Request) -> Outc
     sink.ok_or_else(|| format!("NOSINK this namespace has no sink {}", edits::quoted(name)))
 }
 
-fn edit<K: Kernel>(
+pub(super) fn edit<K: Kernel>(
     ctx: &mut CommandContext<'_, K>,
     request: &Request,
     (prefix, access): (&[u8], Access),
@@ -208,8 +201,16 @@ fn edit<K: Kernel>(
         .now_ms()
         .max(ctx.shared().catalog.get().fork().time_ms());
     let entropy = ctx.entropy();
-    let edited = ctx.shared().catalog.change(|catalog| {
-        catalog.edit_changes(request.db, |known| known.edited(now, entropy, change))
+    let shared = ctx.shared();
+    // With the settings held, a concurrent change of theirs sees the new definition.
+    let edited = shared.settings.hold(ctx.settings(), |settings| {
+        shared.catalog.change(|catalog| {
+            let mut next = catalog.clone();
+            next.edit_changes(request.db, |known| known.edited(now, entropy, change))?;
+            records::read_through::check(next.changes(), settings)?;
+            *catalog = next;
+            Ok::<_, String>(())
+        })
     });
     edited.map_err(|why| format!("ERR {why}"))?;
     reply_when_defined(ctx);

@@ -6,6 +6,7 @@ use auth::Users;
 use base::request::Request;
 use config::settings::{HIDDEN, Settings};
 use netio::Kernel;
+use persistence::records::read_through;
 use shards::glob;
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -88,6 +89,8 @@ impl<K: Kernel> CommandContext<'_, K> {
     fn apply_config(&mut self, changes: &[(String, String)], reply: &mut Reply<'_>) {
         let change = |now: &Arc<Settings>| {
             let next = now.changed_now(changes)?;
+            read_through::check(self.shared().catalog.get().changes(), &next)
+                .map_err(|why| format!("ERR CONFIG SET failed - {why}"))?;
             if next.namespaces != now.namespaces {
                 self.update_db_rules(
                     now,

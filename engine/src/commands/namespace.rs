@@ -11,6 +11,7 @@ use base::slot_map::CoreId;
 use config::namespaces::{FIELDS, Namespace, Namespaces};
 use config::settings::Settings;
 use netio::Kernel;
+use persistence::records::read_through;
 use replication::GroupId;
 use shards::command::{errors, find};
 use shards::shard::Cursor;
@@ -526,6 +527,7 @@ impl<K: Kernel> CommandContext<'_, K> {
             change(&mut namespaces)?;
             let mut next = Settings::clone(now);
             next.set_namespaces(namespaces)?;
+            read_through::check(self.shared().catalog.get().changes(), &next)?;
             self.update_db_rules(now, &next, dropped);
             Ok(Arc::new(next))
         })

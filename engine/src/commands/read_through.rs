@@ -1,14 +1,18 @@
-//! The parts of `SINK` by which a connector serves the loads of a read-through sink.
+//! The parts of `SINK` by which a connector creates a read-through sink and serves its loads.
 
-use super::CommandContext;
+use super::{CommandContext, changes};
 use crate::loads::{Condition, Fill, LoadQuery, Row};
 use crate::mesh::scatter_gather::{CoreQuery, CoreResponse};
+use crate::psync::primary::{COORDINATOR_CORE, ReplicaStatus};
 use base::request::Request;
 use netio::Kernel;
+use regions::edits;
 use shards::change_index::{ReadThrough, Sink};
 use shards::command::errors;
 use shards::number::parse_u64;
 use shards::read_through::Miss;
+use shards::stores::Access;
+use shards::wal::FeatureLevel;
 use shards::{Db, Slot};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,13 +25,69 @@ const ABSENT_MS_MAX: u64 = 3_600_000;
 /// The arguments of each row in `SINK FILL`.
 const ROW_ARGUMENTS: usize = 6;
 
-/// The options of `SINK CREATE`.
-pub(super) fn parse_settings(options: &[&[u8]]) -> Result<Option<ReadThrough>, String> {
-    let (timeout, absent) = match options {
-        [] => return Ok(None),
-        [name, timeout, absent] if name.eq_ignore_ascii_case(b"readthrough") => (timeout, absent),
+const HAS_REPLICAS: &str = "ERR a read-through sink cannot be created while a replica is connected \
+    with PSYNC, because it would report evicted keys as absent; detach it, and use a replica set \
+    for failover";
+
+/// `SINK CREATE name prefix READTHROUGH timeout absent [RESET]`
+pub(super) fn create<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+) -> Result<(), String> {
+    let is = |argument: &[u8], word: &str| argument.eq_ignore_ascii_case(word.as_bytes());
+    let args: Vec<&[u8]> = request.args().iter_from(2).collect();
+    let (resets, options) = match &args[2..] {
+        [options @ .., last] if is(last, "reset") => (true, options),
+        options => (false, options),
+    };
+    let settings = match options {
+        [word, timeout, absent] if is(word, "readthrough") => parse_settings(timeout, absent)?,
         _ => return Err(errors::SYNTAX.into()),
     };
+    changes::authorize(ctx, request, args[1], Access::ReadWrite)?;
+    ctx.shared()
+        .feature_level()
+        .require(FeatureLevel::V6, "a read-through sink")
+        .map_err(|error| error.to_string())?;
+
+    let request = request.clone();
+    ctx.scatter_to(
+        &[COORDINATOR_CORE],
+        CoreQuery::ReplicationStatus,
+        Box::new(move |ctx, responses, reply| {
+            let Some(CoreResponse::ReplicationStatus(Some(status))) = responses.first() else {
+                unreachable!("core 0 has the status")
+            };
+            if status.followers.iter().any(ReplicaStatus::wants_stream) {
+                return reply.error(HAS_REPLICAS);
+            }
+            define(ctx, &request, settings, resets).unwrap_or_else(|error| reply.error(&error));
+        }),
+    );
+    Ok(())
+}
+
+fn define<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    settings: ReadThrough,
+    resets: bool,
+) -> Result<(), String> {
+    let name = request.args().get(2);
+    let prefix = request.args().get(3);
+    changes::edit(ctx, request, (prefix, Access::ReadWrite), |definition| {
+        edits::create_sink(definition, name, prefix, Some(settings))?;
+        if resets {
+            // With a new ID it is another sink, as after a drop, but the prefix never lacks one.
+            let mut sinks = definition.sinks.iter_mut();
+            let sink = sinks.find(|sink| sink.name.as_bytes() == name);
+            sink.expect("created above").id = definition.version;
+        }
+        Ok(())
+    })
+}
+
+fn parse_settings(timeout: &[u8], absent: &[u8]) -> Result<ReadThrough, String> {
     let timeout_ms = parse_u64(timeout)
         .filter(|ms| (TIMEOUT_MS_MIN..=TIMEOUT_MS_MAX).contains(ms))
         .ok_or_else(|| {
@@ -36,10 +96,10 @@ pub(super) fn parse_settings(options: &[&[u8]]) -> Result<Option<ReadThrough>, S
     let absent_ms = parse_u64(absent)
         .filter(|ms| *ms <= ABSENT_MS_MAX)
         .ok_or_else(|| format!("ERR the absence must last 0 to {ABSENT_MS_MAX} milliseconds"))?;
-    Ok(Some(ReadThrough {
+    Ok(ReadThrough {
         timeout_ms,
         absent_ms,
-    }))
+    })
 }
 
 /// `SINK MISSES name`: replies with a load's ID and its key, for each.

@@ -14,6 +14,7 @@ use base::request::Request;
 use base::slot_map::CoreId;
 use config::settings::Origin;
 use netio::Kernel;
+use persistence::records::read_through;
 use shards::command::errors;
 use shards::number;
 use wire::{Args, Reply};
@@ -206,6 +207,16 @@ fn admit<K: Kernel>(
     let following = &ctx.shared().following;
     if ctx.settings().origin.is_some() && (following.is_half() || !following.is_up()) {
         return reply.error("NOMASTERLINK Can't SYNC while not connected with my master");
+    }
+    let catalog = ctx.shared().catalog.get();
+    if let Some((_, sink)) = read_through::sinks(catalog.changes()).next()
+        && !ctx.handshake().keys_only
+    {
+        return reply.error(&format!(
+            "ERR a server with the read-through sink {} cannot have replicas, which would report \
+             evicted keys as absent; use a replica set for failover",
+            sink.name
+        ));
     }
     let Some(conn) = ctx.connection() else { return };
     if !conn.pending.is_empty() {

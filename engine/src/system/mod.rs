@@ -26,7 +26,7 @@ pub use persistence::records::SystemRecordError;
 use persistence::records::catalog::{Catalog, SharedCatalog};
 use persistence::records::merge::Baseline;
 use persistence::records::{
-    CONFIGURED, FORMAT_VERSION, NAMESPACE, decode, merge, namespace_records,
+    CONFIGURED, FORMAT_VERSION, NAMESPACE, decode, merge, namespace_records, read_through,
 };
 use replication::Handle;
 use shards::snapshot::SnapshotItem;
@@ -250,13 +250,16 @@ impl SharedDefinitions<'_> {
             .warnings()
             .iter()
             .for_each(|warning| tracing::warn!("{warning}"));
+        let catalog = Catalog::from_records(stored)?;
         self.settings.change(settings, |now| {
             let mut next = Settings::clone(now);
             next.set_namespaces(namespaces)
                 .map_err(|why| SystemRecordError::Invalid(NAMESPACE.to_vec(), why))?;
+            read_through::check(catalog.changes(), &next)
+                .map_err(|why| SystemRecordError::Invalid(b"changes".to_vec(), why))?;
             Ok(Arc::new(next))
         })?;
-        self.catalog.replace(Catalog::from_records(stored)?);
+        self.catalog.replace(catalog);
         self.access.replace(settings, users);
         self.records.lock().baseline = Arc::new(baseline);
         self.records.lock().level = settings.dir.is_some().then(|| self.feature_level());

@@ -9,7 +9,7 @@ use wire::Reply;
 
 pub const SINK_ROLLED_BACK: &str = "this data lacks writes that the sink has read, and would \
     overwrite newer rows; to continue from the rows, run `connect load --replace` and `connect \
-    sink --drop`";
+    sink --drop` (with --read-through, FLUSHDB and `connect sink --reset`)";
 
 /// A cursor is encoded as the sink's ID and two numbers per partition, all little-endian.
 const CURSOR_BYTES: usize = (1 + 2 * PARTITIONS) * size_of::<u64>();

@@ -31,6 +31,8 @@ pub mod cluster_map;
 pub mod fork;
 pub mod level;
 pub mod merge;
+#[doc(hidden)]
+pub mod read_through;
 
 use auth::Users;
 use catalog::Catalog;

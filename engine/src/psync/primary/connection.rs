@@ -8,6 +8,7 @@ use crate::psync::notes;
 use base::slot_map::CoreId;
 use config::settings::{ClientClass, Settings};
 use netio::{ConnId, Kernel, MonotonicNs};
+use persistence::records::read_through;
 use shards::rdb::Binding;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -426,7 +427,16 @@ impl<K: Kernel, C: Connections> Context<'_, K, C> {
         let silent_ns = u64::from(settings.replica_timeout_s) * 1_000_000_000;
         let mut dropped = Vec::new();
         let mut keepalives = Vec::new();
+        // `SINK CREATE` sees neither a replica that is just connecting nor those of other members.
+        let reads_through = !self.state.replicas.is_empty()
+            && read_through::sinks(self.catalog.get().changes())
+                .next()
+                .is_some();
         for replica in &mut self.state.replicas {
+            if reads_through && !replica.handshake.keys_only {
+                dropped.push((replica.conn, "a read-through sink was created"));
+                continue;
+            }
             let Some(socket) = self.clients.socket(replica.conn) else {
                 continue;
             };

@@ -107,6 +107,11 @@ pub struct ReplicaStatus {
 }
 
 impl ReplicaStatus {
+    /// Whether it is a replica, rather than a client that fetches an RDB file.
+    pub(crate) fn wants_stream(&self) -> bool {
+        !self.keys_only
+    }
+
     /// Whether new stream bytes are sent to it.
     fn is_streaming(&self) -> bool {
         !self.keys_only && self.stage != Stage::Waiting

@@ -92,7 +92,8 @@ const REGION: &[Row] = &[
 
 const SINK: &[Row] = &[
     definition("sink|create", -4).docs(
-        "name prefix [READTHROUGH timeout-milliseconds:integer absent-milliseconds:integer]",
+        "name prefix [READTHROUGH timeout-milliseconds:integer absent-milliseconds:integer \
+         [RESET]]",
         "Starts to retain the changes of a key prefix, and optionally to load its missing keys.",
     ),
     definition("sink|drop", 3).docs(
