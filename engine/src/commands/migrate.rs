@@ -5,6 +5,7 @@ use crate::migration::{Plan, Target, in_db};
 use base::request::Request;
 use config::tls::TlsSettings;
 use netio::Kernel;
+use persistence::records::read_through;
 use shards::command::{COMMANDS_BY_NUMBER, errors, keys_of};
 use shards::number;
 use std::time::Duration;
@@ -13,6 +14,9 @@ use zeroize::Zeroizing;
 
 /// The default timeout of each step.
 const TIMEOUT_MS: u64 = 1000;
+
+const READS_THROUGH: &str = "ERR MIGRATE cannot move keys under a read-through prefix, because it \
+    would skip the evicted ones; use DUMP and RESTORE";
 
 /// `MIGRATE host port key | "" destination-db timeout [COPY] [REPLACE] [AUTH password | AUTH2
 /// username password] [KEYS key [key ...]]`
@@ -25,9 +29,18 @@ pub(super) fn migrate<K: Kernel>(
     let mut reply = Reply::new(out, request.proto);
     match plan_of(args, &ctx.settings().tls) {
         Ok(plan) => {
-            let keys = keys_of(COMMANDS_BY_NUMBER[usize::from(request.command)], args)
-                .map(|index| args.get(index));
-            ctx.migrate(plan, in_db(request.db, keys), &mut reply);
+            let keys = || {
+                keys_of(COMMANDS_BY_NUMBER[usize::from(request.command)], args)
+                    .map(|index| args.get(index))
+            };
+            let catalog = ctx.shared().catalog.get();
+            let may_skip_rows = read_through::sinks(catalog.changes()).any(|(db, sink)| {
+                db == request.db && keys().any(|key| key.starts_with(&sink.prefix))
+            });
+            if may_skip_rows {
+                return reply.error(READS_THROUGH);
+            }
+            ctx.migrate(plan, in_db(request.db, keys()), &mut reply);
         }
         Err(why) => reply.error(why),
     }
