@@ -18,6 +18,9 @@ use wire::{ArgList, Code};
 const BATCH_ROWS: usize = 500;
 const BATCH_BYTES: usize = 1 << 20;
 const REJECTED_ROWS_MAX: u64 = 100;
+/// A `DUMP` payload lacks an item's prefix. Unlike `MULTI`, a script stops if the key exists.
+const RESTORE_ITEM: &str = "redis.call('RESTORE', KEYS[1], unpack(ARGV, 2)) \
+    return redis.call('CACHE.ANNOTATE', KEYS[1], ARGV[1])";
 
 pub(crate) fn run(options: &LoadOptions) -> Result<()> {
     let (location, mut cluster) = options.endpoints.resolve(&options.prefix)?;
@@ -75,8 +78,16 @@ struct Restore {
 impl Restore {
     fn of_row(row: &[Cell<'_>], replace: bool) -> std::result::Result<Restore, String> {
         let row = StoredRow::parse(row)?;
-        let mut args = ArgList::of(&["RESTORE"]);
-        args.push(row.key);
+        let mut args = if row.item_prefix.is_empty() {
+            let mut restore = ArgList::of(&["RESTORE"]);
+            restore.push(row.key);
+            restore
+        } else {
+            let mut script = ArgList::of(&["EVAL", RESTORE_ITEM, "1"]);
+            script.push(row.key);
+            script.push(row.item_prefix);
+            script
+        };
         args.push(row.key_expires_at.to_string());
         args.push(row.payload);
         args.push("ABSTTL");
