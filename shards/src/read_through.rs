@@ -30,8 +30,8 @@ const IDS_PER_MS: u64 = 1024;
 pub const TIMED_OUT: &[u8] = b"-TRYAGAIN the key is not in memory, and loading it timed out; \
     check the sink's connector and its database\r\n";
 /// The error when a command finds out too late that it needs a row.
-pub const NOT_LOADED: &[u8] = b"-TRYAGAIN the key is not in memory, and a running script or \
-    transaction cannot wait for its row; a script must declare such keys\r\n";
+pub const NOT_LOADED: &[u8] = b"-TRYAGAIN the key is not in memory, and a running transaction \
+    cannot wait for its row\r\n";
 pub(crate) const NOT_LEADING: &[u8] =
     b"-TRYAGAIN the key is not in memory, and only the leader can load it\r\n";
 const TOO_MANY_LOADS: &[u8] =

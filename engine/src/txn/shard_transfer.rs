@@ -68,7 +68,7 @@ impl fmt::Debug for TransferredShard {
 }
 
 impl TransferredShard {
-    pub(super) fn shard(&mut self) -> &mut Shard {
+    pub(crate) fn shard(&mut self) -> &mut Shard {
         self.shard
             .as_mut()
             .expect("the scratch shard has returned it")

@@ -50,6 +50,19 @@ impl Shard {
         presences.max().unwrap_or(Presence::Known)
     }
 
+    /// Those of a request's keys that are not known. Starts their loads.
+    pub fn unknown_keys<'a>(
+        &mut self,
+        command: &Command,
+        args: Args<'a>,
+        db: Db,
+        now: u64,
+    ) -> Vec<(Db, &'a [u8])> {
+        needed_keys(command, args, db)
+            .filter(|(db, key)| self.require_key(*db, key, now) != Presence::Known)
+            .collect()
+    }
+
     /// Pins those of a request's keys that are known.
     pub fn pin_keys(
         &mut self,

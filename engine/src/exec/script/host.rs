@@ -15,14 +15,14 @@ use crate::txn::runner::Runner;
 use crate::txn::shard_transfer::{CoreShard, DemandOf};
 use auth::Caller;
 use auth::audit::is_audited_command;
-use base::request::Request;
+use base::request::{DbKey, Request};
 use base::slot_map::CoreId;
 use netio::{Kernel, Now, WallMs};
 use scripts::{Answer, Call, Host, Level, MetricKind, Pulse, Step};
 use shards::command::properties::{Action, Attribute, properties_of};
 use shards::command::{COMMANDS_BY_NUMBER, Flags, Handler, Resolved, Spread, keys_of, resolve};
 use shards::wal::Lsn;
-use shards::{Db, Slot};
+use shards::{Db, Shard, Slot};
 use telemetry::custom::CustomSample;
 use wire::{Args, Proto, Reply};
 
@@ -34,6 +34,10 @@ const SLICE_PULSES: u32 = 100;
 
 /// The largest request buffer kept between a script's commands.
 const REQUEST_BYTES_RETAINED: usize = 64 * 1024;
+
+/// Not `TRYAGAIN`, after which clients repeat the script, and with it the earlier writes.
+const CANNOT_LOAD: &[u8] = b"-ERR the key is not in memory, and this script cannot be rolled back \
+    to wait for its row; declare the key, and do not use it after a flush\r\n";
 
 /// Starts or resumes a request's script.
 pub(crate) fn run(server: &mut impl Server, progress: &mut Progress, request: &Request) -> Pause {
@@ -405,19 +409,46 @@ impl<S: Server> ScriptHost<'_, S> {
         };
         if let Err(why) = ran {
             reply.extend_from_slice(why);
-            self.scope.error = why.to_vec();
-            return Answer::Done;
-        }
-        if let Some(reads) = &mut self.scope.reads {
+        } else if let Some(reads) = &mut self.scope.reads {
             reads.record_read(request);
             reads.record_write(request);
         }
-        let has_failed = reply.get(from) == Some(&b'-');
-        if has_failed {
-            self.scope.error = reply[from..].to_vec();
+        if reply.get(from) == Some(&b'-') {
+            return self.on_error(request, reply, from);
         }
-        self.scope.has_written |= command.flags.has(Flags::WRITE) && !has_failed;
+        self.scope.has_written |= command.flags.has(Flags::WRITE);
         Answer::Done
+    }
+
+    /// Handles a call whose error reply starts at `from`. If its keys must be loaded first, the
+    /// script never sees that error, which it could take for a missing key.
+    #[cold]
+    fn on_error(&mut self, request: &Request, reply: &mut Vec<u8>, from: usize) -> Answer {
+        let unknown_keys = self.unknown_keys(request);
+        if !unknown_keys.is_empty() {
+            if self.scope.undo.is_some() {
+                self.scope.unknown_keys = unknown_keys;
+                return self.restart(ShardSet::Cores(Vec::new()));
+            }
+            reply.truncate(from);
+            reply.extend_from_slice(CANNOT_LOAD);
+        }
+        self.scope.error = reply[from..].to_vec();
+        Answer::Done
+    }
+
+    /// The keys of a request that a read-through sink has yet to load.
+    fn unknown_keys(&mut self, request: &Request) -> Vec<DbKey> {
+        let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
+        let now = self.now;
+        let find = |shard: &mut Shard| shard.unknown_keys(command, request.args(), request.db, now);
+        let keys = if self.transferred_shards.is_empty() {
+            find(&mut self.worker().executor.shard)
+        } else {
+            let shards = self.transferred_shards.iter_mut();
+            shards.flat_map(|(_, held)| find(held.shard())).collect()
+        };
+        keys.into_iter().map(|(db, key)| (db, key.into())).collect()
     }
 
     /// Whether the transaction has the shard of `core`.
@@ -445,13 +476,18 @@ impl<S: Server> ScriptHost<'_, S> {
         }
         // For the client of a per-core port, the whole keyspace is that core's shard.
         let sees_own_node = self.node.is_some_and(|node| self.has_shard(node));
-        let uses_keyspace = command.spread == Spread::Everywhere && !sees_own_node;
+        // With all shards, a script is rerun only for a write that its savepoints do not cover.
+        let has_all_shards =
+            self.transferred_shards.len().max(1) == usize::from(placement.core_count());
+        let reads_held_shards = has_all_shards && !command.flags.has(Flags::WRITE);
+        let uses_keyspace = (command.spread == Spread::Everywhere && !sees_own_node)
+            || request.may_read_undeclared_keys();
         // The script has passed the requests that wait for loads, by its declared keys alone. On
         // transferred shards, it runs after all of them.
         let overtakes_load = self.transferred_shards.is_empty()
             && (self.worker().executor.holds)
                 .is_behind_load(keys_of(command, args).map(|at| args.get(at)));
-        if uses_keyspace || overtakes_load || request.may_read_undeclared_keys() {
+        if (uses_keyspace && !reads_held_shards) || overtakes_load {
             return Some(ShardSet::All);
         }
         (!missing.is_empty()).then_some(ShardSet::Cores(missing))

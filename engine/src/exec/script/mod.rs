@@ -20,7 +20,7 @@ use crate::shared_state::SharedState;
 use crate::txn::Transactions;
 use crate::txn::multi::outcome::ShardSet;
 use crate::txn::multi::{Progress, Undo};
-use base::request::Request;
+use base::request::{DbKey, Request};
 use base::slot_map::CoreId;
 pub(crate) use host::run;
 use netio::Kernel;
@@ -170,9 +170,11 @@ pub(crate) struct ScriptScope {
     pub(crate) is_killed: bool,
     /// Set if the script was aborted because it needs these shards besides its own.
     pub(crate) needed: Option<ShardSet>,
+    /// The keys that a read-through sink must load before that rerun.
+    pub(crate) unknown_keys: Vec<DbKey>,
     /// The owner of the first key that a script accessed.
     pub(crate) first_owner: Option<CoreId>,
-    /// Present while the transaction does not have all shards.
+    /// Present while the script may turn out to need another shard or a load.
     pub(crate) undo: Option<Undo>,
     /// The keys read so far, if the client tracks them.
     pub(crate) reads: Option<ScriptReads>,
@@ -189,7 +191,7 @@ impl ScriptScope {
     pub(crate) fn into_rollback(self) -> (Undo, ShardSet) {
         let undo = self
             .undo
-            .expect("a transaction with all shards never restarts");
+            .expect("a transaction without an undo log never restarts");
         (undo, self.needed.expect("the script has asked for shards"))
     }
 }

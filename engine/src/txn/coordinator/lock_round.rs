@@ -2,6 +2,7 @@
 //! each participant's work.
 
 use super::rounds::Round;
+use super::script_loads::ScriptLoads;
 use super::{CrossShardOp, Origin, Strategy};
 use crate::mesh::channels::Channel;
 use crate::mesh::message::CoreMessage;
@@ -81,6 +82,8 @@ impl<K: Kernel> Core<K> {
             outcome: None,
             events: Vec::new(),
             round: Round::default(),
+            loads: ScriptLoads::default(),
+            is_irreversible: false,
         };
         self.txn.operations.entry(id.number).or_insert(op)
     }

@@ -21,6 +21,7 @@
 //! | `rounds` | Lets operations that need the same locks share both rounds |
 //! | `scripts` | Runs transactions on transferred shards |
 //! | `script_shards` | Chooses the shards for each run of a script |
+//! | `script_loads` | Remembers the undeclared keys that a script must wait for |
 //! | `pops` | Decides the blocking pops of a shared round |
 //!
 //! The lock requests share a position in the request order, so operations cannot deadlock. A
@@ -32,6 +33,7 @@ mod lock_round;
 mod participant;
 mod pops;
 mod rounds;
+mod script_loads;
 mod script_shards;
 mod scripts;
 
@@ -51,6 +53,7 @@ use base::request::{ReplyHandle, Request, TxnId};
 use base::slot_map::CoreId;
 use netio::{ConnId, Kernel};
 use rounds::Round;
+use script_loads::ScriptLoads;
 use shards::command::{COMMANDS_BY_NUMBER, Spread};
 use std::collections::BTreeMap;
 use std::slice;
@@ -77,6 +80,10 @@ pub(crate) struct CrossShardOp {
     /// Published once all parts are committed.
     events: Vec<KeyspaceEvent>,
     round: Round,
+    /// What the earlier runs of its script have missed.
+    loads: ScriptLoads,
+    /// Its script has all shards, and has made a call that cannot be rolled back.
+    is_irreversible: bool,
 }
 
 /// Who started an operation, and so gets its result.

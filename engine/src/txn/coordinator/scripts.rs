@@ -12,7 +12,7 @@ use crate::txn::Transactions;
 use crate::txn::multi::outcome::{Outcome, ShardSet};
 use crate::txn::multi::{ABORTED_BY_SHUTDOWN, Replies, Start, Suspended, Transaction};
 use crate::txn::shard_transfer::CoreShard;
-use base::request::ReplyHandle;
+use base::request::{DbKey, ReplyHandle};
 use base::slot_map::CoreId;
 use netio::Kernel;
 use std::sync::Arc;
@@ -116,7 +116,7 @@ impl<K: Kernel> Core<K> {
         self.run_current(op, shards);
     }
 
-    fn run_current(&mut self, op: CrossShardOp, shards: Vec<CoreShard>) {
+    fn run_current(&mut self, op: CrossShardOp, mut shards: Vec<CoreShard>) {
         if self
             .clients
             .must_leave_round(op.handle.conn, op.transaction.start)
@@ -126,13 +126,19 @@ impl<K: Kernel> Core<K> {
         }
         let number = op.id.number;
         let is_tracked = self.clients.read_tracker(self.id, op.handle.conn).is_some();
+        let may_need_shards = shards.len() < usize::from(self.placement.core_count());
+        let may_need_loads = !op.is_irreversible
+            && shards
+                .iter_mut()
+                .any(|(_, held)| held.shard().reads_through());
+        let may_rerun = (may_need_shards || may_need_loads) && op.transaction.has_script();
         let suspended = Suspended::on_transferred(
             number,
             op.transaction.clone(),
             shards,
             op.now,
             is_tracked,
-            self.placement,
+            may_rerun,
         );
         self.txn.operations.insert(number, op);
         self.resume(suspended);
@@ -193,25 +199,46 @@ impl<K: Kernel> Core<K> {
         self.send_work(op, is_logged);
     }
 
-    /// Returns the shards of a script that was rolled back, and starts it again with more.
-    pub(in crate::txn) fn rerun_with_more_shards(
+    /// Returns the shards of a script that was rolled back, and starts it again with what it
+    /// lacked: the `unknown_keys` or, if there are none, the `needed` shards.
+    pub(in crate::txn) fn rerun_transferred(
         &mut self,
         number: u64,
         shards: Vec<CoreShard>,
         needed: ShardSet,
+        unknown_keys: Vec<DbKey>,
     ) {
         let mut op = self.txn.take_operation(number);
         op.hold(shards);
-        self.widen(op, needed);
+        let cores: Vec<CoreId> = op.locked.keys().copied().collect();
+        if !unknown_keys.is_empty() {
+            if let Err(error) = op.loads.add(unknown_keys) {
+                op.outcome = Some(Outcome::Refused(error));
+                return self.return_shards(op);
+            }
+        } else if cores.len() == usize::from(self.placement.core_count()) {
+            // It had an undo log only in case of a load, and needs to go without one.
+            assert!(!op.is_irreversible, "such a run is the last");
+            op.is_irreversible = true;
+        } else {
+            return self.widen(op, needed);
+        }
+        self.rerun_on(op, cores);
     }
 
-    /// Every shard is released first: waiting for another while holding one would wait for later
-    /// work.
-    fn widen(&mut self, mut op: CrossShardOp, needed: ShardSet) {
+    fn widen(&mut self, op: CrossShardOp, needed: ShardSet) {
         let needed = needed.with(op.locked.keys().copied());
         let script_shards = &mut self.txn.script_shards;
         let cores = script_shards.after_rollback(&op.transaction, needed, self.placement);
         assert!(cores.len() > op.locked.len(), "a rerun adds a shard");
+        self.rerun_on(op, cores);
+    }
+
+    /// Every shard is released first: waiting for another while holding one would wait for later
+    /// work, and a load needs its shard.
+    fn rerun_on(&mut self, mut op: CrossShardOp, cores: Vec<CoreId>) {
+        let loads = std::mem::take(&mut op.loads);
+        let is_irreversible = op.is_irreversible;
         let origin = op.origin;
         // A script that has to leave anyway stays a pipelined one, and finds that out next time.
         if !self
@@ -236,6 +263,10 @@ impl<K: Kernel> Core<K> {
             }
         };
         let strategy = Strategy::Transfer(cores);
-        self.request_locks(rerun.handle, rerun.transaction, origin, strategy);
+        let admitted = loads.added_to(&rerun.transaction);
+        let next = self.request_locks(rerun.handle, admitted, origin, strategy);
+        next.transaction = rerun.transaction;
+        next.loads = loads;
+        next.is_irreversible = is_irreversible;
     }
 }

@@ -10,7 +10,7 @@
 //! | A transaction ends because | Its changes |
 //! | --- | --- |
 //! | All commands have run | Are logged as one atomic group |
-//! | A script needs another shard | Are [rolled back](super::undo), and it runs again |
+//! | A script needs another shard or a load | Are [rolled back](super::undo), and it runs again |
 //! | The server stops | Are not logged, and the shard serves nothing more |
 
 use super::outcome::{Outcome, ShardSet};
@@ -28,7 +28,7 @@ use crate::txn::Transactions;
 use crate::txn::locks::LockScope;
 use crate::txn::shard_transfer::{BUSY, CoreShard, DemandOf, TransferredShard};
 use base::request::{DbKey, ReplyHandle, Request, TxnId};
-use base::slot_map::{CoreId, SlotMap};
+use base::slot_map::CoreId;
 use netio::Kernel;
 use persistence::wal::buffer::WalBuffer;
 use scripts::Run;
@@ -156,12 +156,10 @@ impl Suspended {
         mut shards: Vec<CoreShard>,
         now: u64,
         is_tracked: bool,
-        placement: SlotMap,
+        may_rerun: bool,
     ) -> Suspended {
         TransferredShard::begin_groups(&mut shards);
-        let may_need_more =
-            transaction.has_script() && shards.len() < usize::from(placement.core_count());
-        let undo = may_need_more.then(|| Undo::of_transferred(&mut shards));
+        let undo = may_rerun.then(|| Undo::of_transferred(&mut shards));
         let mut progress = Progress::new(transaction, now, shards, is_tracked);
         progress.scope.undo = undo;
         Suspended::new(progress, Owner::CrossShard(number))
@@ -223,8 +221,9 @@ impl<K: Kernel> Core<K> {
         }
         self.executor.begin_group();
         let mut progress = Progress::new(transaction.clone(), now, Vec::new(), tracker.is_some());
-        // Only a script can turn out to need another shard.
-        if self.placement.core_count() > 1 && progress.transaction.has_script() {
+        // Only a script can turn out to need another shard or a load.
+        let may_need_more = self.placement.core_count() > 1 || self.executor.shard.reads_through();
+        if may_need_more && progress.transaction.has_script() {
             progress.scope.undo = Some(Undo::new(&self.executor.shard));
         }
         match self.advance(&mut progress) {
@@ -307,10 +306,11 @@ impl<K: Kernel> Core<K> {
         match owner {
             Owner::CrossShard(number) if pause == Pause::NeedsOtherShard && !is_aborted => {
                 let mut shards = progress.transferred_shards;
+                let unknown_keys = std::mem::take(&mut progress.scope.unknown_keys);
                 let (undo, needed) = progress.scope.into_rollback();
                 undo.roll_back_transferred(&mut self.executor, &mut shards, progress.now);
                 self.count_restart(&progress.transaction);
-                self.rerun_with_more_shards(number, shards, needed);
+                self.rerun_transferred(number, shards, needed, unknown_keys);
             }
             Owner::CrossShard(number) => {
                 let mut shards = progress.transferred_shards;
@@ -499,7 +499,8 @@ impl<K: Kernel> Core<K> {
         progress.replies.script_reads = progress.scope.reads.take().unwrap_or_default();
     }
 
-    /// Reverts a transaction whose script needs another shard, and decides where it runs next.
+    /// Reverts a transaction whose script needs another shard or a load, and decides where it runs
+    /// next. Only a run on transferred shards can wait for a load, and that one finds the key again.
     fn roll_back(
         &mut self,
         transaction: &Transaction,

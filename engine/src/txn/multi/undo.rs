@@ -1,4 +1,4 @@
-//! Rolls back a script that needs a shard that it does not have.
+//! Rolls back a script that needs a shard that it does not have, or a key that must be loaded.
 //!
 //! It cannot simply wait for that shard: two scripts that have each written their own shard and
 //! then read the other's have no serial order. Each shard is restored from a [`Savepoint`];
