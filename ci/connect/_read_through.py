@@ -13,6 +13,7 @@ from typing import Any, TypeAlias
 
 from connect._sink import Database, Sink, rows
 from judge import resp
+from judge.connectors import corewheel
 from judge.errors import Refused
 from judge.polling import TIMEOUT_S, UNAVAILABLE, wait_for
 from judge.replica_set import Node
@@ -27,12 +28,32 @@ REJECTED = re.compile(r"(EXECABORT .*)?(TRYAGAIN the key is not in memory|OOM )"
 # After these, or a lost connection, a command may or may not have run.
 UNKNOWN = re.compile(r"(EXECABORT .*)?(TRYAGAIN|MOVED|READONLY|CLUSTERDOWN|LOADING|MASTERDOWN)")
 TRANSFER = "redis.call('DECR', KEYS[1]) return redis.call('INCR', KEYS[2])"
+UNDECLARED_TRANSFER = TRANSFER.replace("KEYS", "ARGV")
 VALUE_BYTES = 16 << 10
 
 
 class ReadThrough(Sink):
     def __init__(self, database: Database, server: Server | Node, prefix: str = "k:", **flags: object) -> None:
         super().__init__(database, server, prefix, read_through=True, **flags)
+
+
+def exchange(client: resp.Client, line: str) -> list[Any]:
+    return [resp.decode(reply)[0] for reply in client.pipeline_raw([command.split() for command in line.split(";")])]
+
+
+def error_of(server: Server, *command: object) -> str:
+    with server.client() as client:
+        reply = client.call(*command)
+    assert isinstance(reply, resp.Error), reply
+    return reply
+
+
+@contextlib.contextmanager
+def cache(database: Database, *server_flags: str, cpus: Sequence[int] = (), **flags: object) -> Iterator[tuple[Server, ReadThrough]]:
+    flags = {"load_timeout_ms": 60_000} | flags
+    with corewheel(*server_flags, cpus=cpus) as server, ReadThrough(database, server, "k:", **flags) as sink:
+        sink.wait_log()
+        yield server, sink
 
 
 def http_get(server: Server, path: str) -> tuple[int, bytes]:
@@ -163,6 +184,7 @@ class Worker:
         if not self.groups:
             steps.append(([["MULTI"], ["DECR", key], ["INCR", other], ["EXEC"]], [lower, higher], changes))
             steps.append(([["EVAL", TRANSFER, 2, key, other]], higher, changes))
+            steps.append(([["EVAL", UNDECLARED_TRANSFER, 0, key, other]], higher, changes))
         return self.rng.choice(steps)
 
     def count(self, key: str) -> int:

@@ -3,10 +3,9 @@
 import contextlib
 import signal
 import socket
-from collections.abc import Iterator
 from typing import Any
 
-from connect._read_through import ReadThrough, Worker, http_get, loads, modelled
+from connect._read_through import ReadThrough, Worker, cache, error_of, exchange, http_get, loads, modelled
 from connect._sink import Database, Sqlite, connect, pipeline, rows, sinks
 from judge import resp
 from judge.connectors import Source, call, corewheel, crash, new_source
@@ -44,27 +43,9 @@ ROUNDS = [
 ]
 
 
-def exchange(client: resp.Client, line: str) -> list[Any]:
-    return [resp.decode(reply)[0] for reply in client.pipeline_raw([command.split() for command in line.split(";")])]
-
-
-def error_of(server: Server, *command: object) -> str:
-    with server.client() as client:
-        reply = client.call(*command)
-    assert isinstance(reply, resp.Error), reply
-    return reply
-
-
 def waiting(server: Server) -> int:
     with server.client() as client:
         return int(resp.info(client, "everything")["requests_waiting_for_keys"])
-
-
-@contextlib.contextmanager
-def cache(database: Database, *server_flags: str, **flags: object) -> Iterator[tuple[Server, ReadThrough]]:
-    with corewheel(*server_flags) as server, ReadThrough(database, server, "k:", **{"load_timeout_ms": 60_000} | flags) as sink:
-        sink.wait_log()
-        yield server, sink
 
 
 def commands_match_a_namespace_without_a_sink() -> None:
@@ -103,6 +84,16 @@ def front_ends() -> None:
         connect("sink", sink.database, server, "--prefix=k:", "--read-through", "--load-timeout-ms=100", "--once")
         assert memcached(b"get k:z").startswith(b"SERVER_ERROR")
         assert http_get(server, "/v1/keys/k:z")[0] == 503
+
+        # `connect load` restores an item whole, and leaves an existing key's flags alone.
+        connect("sink", sink.database, server, "--prefix=k:", "--drop")
+        call(server, "FLUSHDB")
+        assert memcached(b"set k:b 5 0 1\r\nx") == b"STORED\r\n"
+        assert "4 keys loaded, 1 already existed" in connect("load", sink.database, server)
+        assert memcached(b"gets k:a", b"END\r\n") == with_token
+        assert memcached(b"get k:b", b"END\r\n") == b"VALUE k:b 5 1\r\nx\r\nEND\r\n"
+        connect("load", sink.database, server, "--replace")
+        assert memcached(b"get k:b", b"END\r\n") == b"VALUE k:b 77 2\r\n41\r\nEND\r\n"
 
 
 def simultaneous_misses_make_one_query(source: Source) -> None:
@@ -152,9 +143,7 @@ def errors_are_never_absence() -> None:
     database = Sqlite()
     with cache(database) as (server, sink), server.client() as client:
         pipeline(server, [["MSET", "k:{a}", 1, "k:{b}", 2, "k:{a}2", 3], ["FLUSHDB"]])
-        undeclared = ["EVAL", "return redis.call('INCR', 'k:{a}2')", 0]
-        assert "must declare" in error_of(server, *undeclared)
-        assert wait_for("the script's key", lambda: call(server, *undeclared)) == 4
+        assert "read-through" in error_of(server, "MIGRATE", "127.0.0.1", server.port, "k:{a}2", 1, 1000)
         assert "read-through" in error_of(server, "SORT", "list", "BY", "k:*")
         assert "read-through" in error_of(server, "CACHE.SET", "k:t", "v", "EX", 9, "TAGS", 1, "tag")
         sink.stop(signal.SIGKILL)

@@ -7,7 +7,7 @@ import shutil
 import signal
 import subprocess
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any, Self
 
@@ -66,11 +66,12 @@ class Source(Postgres):
 
 
 @contextlib.contextmanager
-def corewheel(*flags: str, password: str | None = None, durable: bool = True) -> Iterator[Server]:
-    """A standalone server on two cores."""
+def corewheel(*flags: str, password: str | None = None, durable: bool = True, cpus: Sequence[int] = ()) -> Iterator[Server]:
+    """A standalone server, by default on two cores."""
+    cores = ",".join(map(str, cpus or (CPUS[0], CPUS[-1])))
     with tempfile.TemporaryDirectory() as folder:
         flags += ("--dir", folder) if durable else ()
-        with Server([COREWHEEL, "server"], cores=f"{CPUS[0]},{CPUS[-1]}", password=password, extra=flags) as server:
+        with Server([COREWHEEL, "server"], cores=cores, password=password, extra=flags) as server:
             yield server
 
 

@@ -68,10 +68,26 @@ def replica_set(source: Source) -> None:
         source.sql("INSERT INTO corewheel_keys VALUES ('k:row', 'string', 'v', NULL)")
         with nodes.followers()[0].client() as follower:
             follower.call("READONLY")
-            reply = follower.call("GET", "k:row")
-            assert isinstance(reply, resp.Error) and "only the leader" in reply, reply
+            for read in ("GET k:row", "EVAL_RO return(redis.pcall('GET','k:row').err==nil) 0"):
+                reply = follower.call(*read.split())
+                assert isinstance(reply, resp.Error) and "only the leader" in reply, reply
             assert nodes.call("GET", "k:row") == b"v"
             wait_for("the load on a follower", lambda: follower.call("GET", "k:row") == b"v")
+
+
+def a_follower_disconnects_its_replica() -> None:
+    """The leader, which creates the sink, does not know this replica."""
+
+    def link(field: str) -> str:
+        with replica.client() as client:
+            return str(resp.info(client, "replication").get(field, ""))
+
+    with ReplicaSet(COREWHEEL) as nodes, corewheel(durable=False) as replica:
+        nodes.wait_healthy()
+        call(replica, "REPLICAOF", "127.0.0.1", nodes.followers()[0].port)
+        wait_for("the link", lambda: link("master_link_status") == "up")
+        nodes.call("SINK", "CREATE", "rows", "k:", "READTHROUGH", 100, 0)
+        wait_for("the refusal", lambda: "read-through sink rows" in link("master_link_trouble"))
 
 
 def moving_partitions(source: Source) -> None:
@@ -91,4 +107,5 @@ def moving_partitions(source: Source) -> None:
 if __name__ == "__main__":
     print(f"SEED={SEED}")
     use_default_elections()
-    run_functions([sqlite, random_eviction, *with_fixture(new_source, [standalone, replica_set, moving_partitions])])
+    on_postgres = with_fixture(new_source, [standalone, replica_set, moving_partitions])
+    run_functions([sqlite, random_eviction, a_follower_disconnects_its_replica, *on_postgres])
