@@ -75,18 +75,19 @@ def replica_set(source: Source) -> None:
             wait_for("the load on a follower", lambda: follower.call("GET", "k:row") == b"v")
 
 
-def a_follower_disconnects_its_replica() -> None:
-    """The leader, which creates the sink, does not know this replica."""
+def another_group_disconnects_its_replica() -> None:
+    """The first group, which creates the sink, does not know this replica."""
 
     def link(field: str) -> str:
         with replica.client() as client:
             return str(resp.info(client, "replication").get(field, ""))
 
-    with ReplicaSet(COREWHEEL) as nodes, corewheel(durable=False) as replica:
-        nodes.wait_healthy()
-        call(replica, "REPLICAOF", "127.0.0.1", nodes.followers()[0].port)
+    with ShardedCluster(COREWHEEL, nodes=1) as cluster, corewheel(durable=False) as replica:
+        cluster.add_group("g1")
+        first, second = (group.leader() for group in cluster.groups.values())
+        call(replica, "REPLICAOF", "127.0.0.1", second.port)
         wait_for("the link", lambda: link("master_link_status") == "up")
-        nodes.call("SINK", "CREATE", "rows", "k:", "READTHROUGH", 100, 0)
+        call(first, "SINK", "CREATE", "rows", "k:", "READTHROUGH", 100, 0)
         wait_for("the refusal", lambda: "read-through sink rows" in link("master_link_trouble"))
 
 
@@ -108,4 +109,4 @@ if __name__ == "__main__":
     print(f"SEED={SEED}")
     use_default_elections()
     on_postgres = with_fixture(new_source, [standalone, replica_set, moving_partitions])
-    run_functions([sqlite, random_eviction, a_follower_disconnects_its_replica, *on_postgres])
+    run_functions([sqlite, random_eviction, another_group_disconnects_its_replica, *on_postgres])
