@@ -427,7 +427,7 @@ impl<K: Kernel, C: Connections> Context<'_, K, C> {
         let silent_ns = u64::from(settings.replica_timeout_s) * 1_000_000_000;
         let mut dropped = Vec::new();
         let mut keepalives = Vec::new();
-        // `SINK CREATE` sees neither a replica that is just connecting nor those of other members.
+        // `SINK CREATE` sees neither a replica that is just connecting nor those of other groups.
         let reads_through = !self.state.replicas.is_empty()
             && read_through::sinks(self.catalog.get().changes())
                 .next()
