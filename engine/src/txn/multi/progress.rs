@@ -500,7 +500,7 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Reverts a transaction whose script needs another shard or a load, and decides where it runs
-    /// next. Only a run on transferred shards can wait for a load, and that one finds the key again.
+    /// next. Only a run on transferred shards can wait for a load, and it finds the key again.
     fn roll_back(
         &mut self,
         transaction: &Transaction,
