@@ -125,6 +125,42 @@ def all_groups_are_invalidated(source: Source) -> None:
             wait_for("the report", lambda: connector_status(node, "m").get("state") == "streaming")  # noqa: B023
 
 
+def the_mode_changes_only_on_purpose(source: Source) -> None:
+    def remove_mirror() -> None:
+        source.wait_slots_free()
+        for prefix in ("t:", "corewheel:mirror:m:"):
+            call(server, "NAMESPACE", "ERASE", 0, prefix)
+        source.sql("SELECT pg_drop_replication_slot('corewheel_m'); DROP PUBLICATION corewheel_m")
+
+    source.fill(2)
+    with corewheel("--maxmemory-policy", "noeviction") as server:
+        modes: list[tuple[dict[str, object], dict[str, object], str]] = [
+            ({"invalidate": True}, {}, "start it with --invalidate"),
+            ({}, {"invalidate": True}, "start it without --invalidate"),
+        ]
+        for own, other, advice in modes:
+            with Mirror(source, server, **own) as mirror:
+                mirror.wait_log()
+                wait_for("the copy", lambda: len(cached(server)) == (0 if own else 2))  # noqa: B023
+                wait_for("the report", lambda: connector_status(server, "m").get("state") == "streaming")
+                before = cached(server)
+                Mirror(source, server, **other).refuses(advice)
+                assert connector_status(server, "m").get("state") != "failed"
+            # Each server's record is enough.
+            [(comment,)] = source.sql("SELECT obj_description(oid, 'pg_publication') FROM pg_publication")
+            source.sql("COMMENT ON PUBLICATION corewheel_m IS NULL")
+            Mirror(source, server, **other).refuses("NAMESPACE ERASE 0 corewheel:mirror:m:")
+            assert cached(server) == before
+            source.sql(f"COMMENT ON PUBLICATION corewheel_m IS '{comment}'")
+            call(server, "FLUSHDB")
+            Mirror(source, server, **other).refuses("DROP PUBLICATION corewheel_m")
+            with Mirror(source, server, **own) as mirror:
+                mirror.wait_log()
+            remove_mirror()
+        with Mirror(source, server, invalidate=True) as mirror:
+            mirror.wait_log()
+
+
 if __name__ == "__main__":
     cases = [
         changes_delete_keys_and_tags,
@@ -132,5 +168,6 @@ if __name__ == "__main__":
         a_new_partition_invalidates_only_its_rows,
         a_key_is_deleted_only_once_queries_see_the_change,
         all_groups_are_invalidated,
+        the_mode_changes_only_on_purpose,
     ]
     run_functions(with_fixture(new_source, cases))

@@ -8,11 +8,17 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use wire::ArgList;
 
+/// What an invalidator stores instead of its manifest once it may have missed changes.
+pub(super) const LOST: &str = "lost";
+
 #[derive(Deserialize, Serialize)]
 pub(super) struct Manifest {
     /// Of the source, as in [`Schema`](super::source::Schema). It is text, because not every reader
     /// of JSON keeps 64 bits.
     digest: String,
+    /// Whether the mirror runs with `--invalidate`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    invalidates: bool,
     /// The mirror's positions are in this timeline of PostgreSQL.
     pub(super) timeline: u32,
     /// A partition at or after this WAL position has the rows of all finished copies.
@@ -44,10 +50,23 @@ impl Manifest {
     pub(super) fn new(digest: u64, timeline: u32) -> Manifest {
         Manifest {
             digest: digest.to_string(),
+            invalidates: false,
             timeline,
             copied_at: 0,
             tables: BTreeMap::new(),
         }
+    }
+
+    pub(super) fn for_invalidator(digest: u64, timeline: u32) -> Manifest {
+        Manifest {
+            invalidates: true,
+            ..Manifest::new(digest, timeline)
+        }
+    }
+
+    pub(super) fn is_of_invalidator(text: &str) -> bool {
+        let manifest = serde_json::from_str::<Manifest>(text);
+        text == LOST || manifest.is_ok_and(|manifest| manifest.invalidates)
     }
 
     /// `None` unless `text` is a manifest with this digest.

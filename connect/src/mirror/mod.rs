@@ -12,6 +12,7 @@ mod invalidate;
 pub(crate) mod key;
 mod legacy_digest;
 mod manifest;
+mod mode;
 mod options;
 mod reader;
 mod replay;
@@ -79,9 +80,13 @@ pub(crate) fn run(options: &Options) -> Result<Infallible> {
 
 fn session(setup: &Setup<'_>, status: &Status) -> Result<Infallible> {
     // A connector that cannot use PostgreSQL must not take the lock from one that can.
-    Source::open(setup)?.schema()?;
+    let mut source = Source::open(setup)?;
+    source.schema()?;
     status.set_active(false);
     let _watchdog = Watchdog::start(setup.postgres.clone(), setup.options.postgres_name());
+    // It waits for Corewheel, so the watchdog must be running.
+    mode::check(&mut source)?;
+    drop(source);
     if setup.options.invalidate {
         invalidate_keys(setup, status)
     } else {
@@ -196,21 +201,21 @@ fn invalidate_keys(setup: &Setup<'_>, status: &Status) -> Result<Infallible> {
                     "the slot, the publication or the manifest was lost, so changes may be missing"
                 );
                 // A crash from here on must not pass for a first start, or for a clean one.
-                invalidator.save_manifest("lost")?;
+                invalidator.save_manifest(manifest::LOST)?;
                 first_work = Work::whole_table();
             }
             let (digest, from) = source.create_slot()?;
             Start {
                 from,
                 digest,
-                manifest: Manifest::new(digest, source.timeline),
+                manifest: Manifest::for_invalidator(digest, source.timeline),
                 first_work,
             }
         }
     };
     let Err(error) = replay::run(&mut source, &mut invalidator, status, start);
     if matches!(error, Error::Stale(_)) {
-        invalidator.save_manifest("lost")?;
+        invalidator.save_manifest(manifest::LOST)?;
     }
     Err(error)
 }

@@ -1,6 +1,7 @@
 //! The mirror's objects in PostgreSQL: its publication and its replication slot.
 
 use super::catalog::{self, Table};
+use super::mode::Mode;
 use super::options::Setup;
 use super::watchdog;
 use crate::error::{Error, Result};
@@ -263,8 +264,12 @@ impl<'a> Source<'a> {
                 tables.join(", "),
                 self.publication_options()
             );
+            let comment = Mode::of(self.setup.options).comment();
             self.catalog
-                .execute(&format!("DROP PUBLICATION IF EXISTS {name}; {create}"))
+                .execute(&format!(
+                    "DROP PUBLICATION IF EXISTS {name}; {create}; COMMENT ON PUBLICATION {name} IS \
+                     '{comment}'"
+                ))
                 .map_err(|error| error.about(create))?;
         }
         let digest = self.schema()?.digest;
