@@ -145,6 +145,10 @@ def a_sink_works_through_pgbouncer(source: Source) -> None:
             call(server, "DEL", "k:2")
             connect("load", url, server)
             assert keys(server) == rows(source) != {}
+            Mirror(url, server).refuses("needs a direct connection")
+            for wrong, cause in ((url.replace(":pw@", ":bad@"), "authentication failed"), (url + "2", "no such database")):
+                log = connect("sink", wrong, server, "--prefix=k:", "--once", status=1)
+                assert cause in log and "retr" not in log, log
         finally:
             pooler.kill()
 

@@ -2,6 +2,7 @@
 
 use super::config::Config;
 use super::login::{self, Settings};
+use super::pooler;
 use crate::error::{Error, Result};
 use crate::heartbeat;
 use crate::stream::Stream;
@@ -357,6 +358,7 @@ fn server_error(body: &ErrorResponseBody) -> Error {
     };
     let code = field(b'C').unwrap_or_default();
     let kind = match code.get(..2) {
+        _ if code == pooler::SQLSTATE => pooler::classify,
         // Connection failures, deadlocks, exhausted resources and shutdowns.
         Some("08" | "40" | "53" | "57") => Error::Transient,
         // The slot is in use, the server is a standby, or a transaction or a lock wait timed out.

@@ -6,3 +6,4 @@ pub(crate) mod connection;
 mod login;
 pub(crate) mod passfile;
 pub(crate) mod pgoutput;
+mod pooler;
