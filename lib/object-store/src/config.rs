@@ -2,7 +2,7 @@
 
 use super::google::{ExternalAccount, Federation, Http};
 use super::transport::Connector;
-use super::{Bucket, Inner, RETRY_FOR, Store, StoreError};
+use super::{Bucket, Inner, RETRY_FOR, Store, StoreError, variables};
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
 use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
 use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey};
@@ -88,43 +88,24 @@ pub(super) fn open_with_retry(
     retry: RetryConfig,
 ) -> Result<Bucket, StoreError> {
     let (provider, bucket, prefix) = parse(address)?;
-    // This fails only if the provider is already installed.
-    let _ = rustls::crypto::ring::default_provider().install_default();
-    let variable = |name: &str| format!("{}_{name}", provider.prefix());
-    // `object_store` parses these two itself, but its error does not name the variable.
-    duration(environment, &variable("TIMEOUT"))?;
-    duration(environment, &variable("CONNECT_TIMEOUT"))?;
-    let connector = Connector {
-        read_timeout: duration(environment, &variable("READ_TIMEOUT"))?.unwrap_or(READ_TIMEOUT),
+    let environment = variables::check(provider, environment)?;
+    let build = |environment: &Environment| {
+        build_store(provider, address, &bucket, environment, retry.clone())
     };
-    let options = client_options(provider, environment);
-    let retry_for = retry.retry_timeout;
-    let cannot_open = |error| StoreError::of("open", address, &bucket, &error);
-    // The builders have no common trait. `options` replaces the client options that they parsed.
-    macro_rules! build {
-        ($builder:expr) => {{
-            let builder = $builder
-                .with_client_options(options)
-                .with_http_connector(connector)
-                .with_retry(retry);
-            Arc::new(builder.build().map_err(cannot_open)?)
-        }};
-    }
-    let store: Arc<dyn Store> = match provider {
-        Provider::S3 => build!(s3_builder(environment).with_bucket_name(&bucket)),
-        Provider::Azure => build!(azure_builder(environment).with_container_name(&bucket)),
-        Provider::Google => {
-            let mut builder = google_builder(environment).with_bucket_name(&bucket);
-            let account = ExternalAccount::find(environment)
-                .map_err(|error| StoreError::new(format!("cannot open {address}: {error}")))?;
-            if let Some(account) = account {
-                let http = Http::new(&connector, &options, retry.clone()).map_err(cannot_open)?;
-                let federation = Federation::new(account, environment, http);
-                builder = builder.with_credentials(Arc::new(federation));
+    let store = build(&environment).map_err(|error| {
+        // `object_store`'s errors name no variable, so look for the one that makes the difference.
+        let is_cause = |name: &&String| {
+            let mut others = environment.clone();
+            others.remove(*name);
+            variables::is_used(provider, name) && build(&others).is_ok()
+        };
+        match environment.keys().find(is_cause) {
+            Some(name) if !error.to_string().contains(name) => {
+                StoreError::new(format!("{error}; check {name}"))
             }
-            build!(builder)
+            _ => error,
         }
-    };
+    })?;
     let runtime = Builder::new_multi_thread()
         .worker_threads(1)
         .thread_name("objects")
@@ -139,13 +120,59 @@ pub(super) fn open_with_retry(
     Ok(Bucket {
         inner: Arc::new(Inner {
             store,
-            retry_for,
+            retry_for: retry.retry_timeout,
             provider,
             bucket,
             prefix,
             runtime,
         }),
     })
+}
+
+fn build_store(
+    provider: Provider,
+    address: &str,
+    bucket: &str,
+    environment: &Environment,
+    retry: RetryConfig,
+) -> Result<Arc<dyn Store>, StoreError> {
+    // This fails only if the provider is already installed.
+    let _ = rustls::crypto::ring::default_provider().install_default();
+    let variable = |name: &str| format!("{}_{name}", provider.prefix());
+    // `object_store` parses these two itself, but its error does not name the variable.
+    duration(environment, &variable("TIMEOUT"))?;
+    duration(environment, &variable("CONNECT_TIMEOUT"))?;
+    let connector = Connector {
+        read_timeout: duration(environment, &variable("READ_TIMEOUT"))?.unwrap_or(READ_TIMEOUT),
+    };
+    let options = client_options(provider, environment);
+    let cannot_open = |error| StoreError::of("open", address, bucket, &error);
+    // The builders have no common trait. `options` replaces the client options that they parsed.
+    macro_rules! build {
+        ($builder:expr) => {{
+            let builder = $builder
+                .with_client_options(options)
+                .with_http_connector(connector)
+                .with_retry(retry);
+            Arc::new(builder.build().map_err(cannot_open)?)
+        }};
+    }
+    let store: Arc<dyn Store> = match provider {
+        Provider::S3 => build!(s3_builder(environment).with_bucket_name(bucket)),
+        Provider::Azure => build!(azure_builder(environment).with_container_name(bucket)),
+        Provider::Google => {
+            let mut builder = google_builder(environment).with_bucket_name(bucket);
+            let account = ExternalAccount::find(environment)
+                .map_err(|error| StoreError::new(format!("cannot open {address}: {error}")))?;
+            if let Some(account) = account {
+                let http = Http::new(&connector, &options, retry.clone()).map_err(cannot_open)?;
+                let federation = Federation::new(account, environment, http);
+                builder = builder.with_credentials(Arc::new(federation));
+            }
+            build!(builder)
+        }
+    };
+    Ok(store)
 }
 
 /// Applies the environment on top of our defaults. The builders' `from_env` allows only the

@@ -217,7 +217,7 @@ impl fmt::Debug for Federation {
     }
 }
 
-fn read_document(path: &str) -> io::Result<String> {
+pub(crate) fn read_document(path: &str) -> io::Result<String> {
     let mut text = String::new();
     let mut file = File::open(path)?.take(DOCUMENT_BYTES_MAX as u64 + 1);
     if file.read_to_string(&mut text)? > DOCUMENT_BYTES_MAX {

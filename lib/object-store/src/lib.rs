@@ -17,6 +17,7 @@ mod lock;
 mod tests;
 mod transport;
 mod upload;
+mod variables;
 
 #[doc(hidden)]
 pub use compat::*;
@@ -75,7 +76,7 @@ impl Bucket {
     /// If the address or a variable is invalid.
     pub fn open(address: &str) -> Result<Bucket, StoreError> {
         let variables = std::env::vars_os().filter_map(|(name, value)| {
-            Some((name.into_string().ok()?, value.into_string().ok()?))
+            Some((name.into_string().ok()?, value.to_string_lossy().into()))
         });
         config::open(address, &variables.collect())
     }

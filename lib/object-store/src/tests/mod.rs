@@ -6,3 +6,4 @@
 mod identities;
 mod stand_in;
 mod transfers;
+mod variables;
