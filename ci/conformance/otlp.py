@@ -88,7 +88,23 @@ def rejected_json_is_sent_again_as_the_same_message() -> None:
             assert REQUESTS[path].FromString(as_protobuf) == expected, path
 
 
+def a_failure_names_the_url_without_its_password() -> None:
+    class Collector(BaseHTTPRequestHandler):
+        def do_POST(self) -> None:
+            self.rfile.read(int(self.headers["Content-Length"]))
+            self.send_response_only(404)
+            self.end_headers()
+
+    with ThreadingHTTPServer((LOOPBACK, 0), Collector) as collector:
+        threading.Thread(target=collector.serve_forever, daemon=True).start()
+        address = f"{LOOPBACK}:{collector.server_port}/v1/traces"
+        flags = ["--otlp-endpoint", f"http://user:hunter2@{address}", "--set", "trace-sample=1"]
+        with Server([COREWHEEL, "server"], extra=flags) as server, server.client() as client:
+            wait_for("the warning", lambda: client.call("SET", "key", "text") and "export failed" in server.log())
+            assert f"http://{address}/v1/traces" in server.log() and "hunter2" not in server.log(), server.log()
+        collector.shutdown()
+
+
 if __name__ == "__main__":
-    run_functions(
-        [the_variable_selects_protobuf, the_variable_of_a_signal_wins_and_is_obeyed, rejected_json_is_sent_again_as_the_same_message]
-    )
+    encodings = [the_variable_selects_protobuf, the_variable_of_a_signal_wins_and_is_obeyed, rejected_json_is_sent_again_as_the_same_message]
+    run_functions([*encodings, a_failure_names_the_url_without_its_password])

@@ -88,6 +88,7 @@ impl Exporter {
         if let Some(error) = error.as_ref().filter(|_| !self.is_failing) {
             tracing::warn!(
                 %error,
+                url = %without_secrets(&self.url),
                 "export failed; dropping {} until the collector recovers",
                 self.signal
             );
@@ -110,6 +111,14 @@ impl Exporter {
         let sent = post.body(body).send().await;
         // The address may have a password in it.
         sent.map_err(|error| error.without_url().to_string())
+    }
+}
+
+/// The user's part and the query may hold credentials.
+fn without_secrets(url: &str) -> String {
+    match reqwest::Url::parse(url) {
+        Ok(url) => url.origin().ascii_serialization() + url.path(),
+        Err(error) => format!("({error})"),
     }
 }
 
