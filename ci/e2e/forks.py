@@ -122,7 +122,7 @@ class Forks(unittest.TestCase):
         self.assertIn("--nothing-lost", region_tool(eu, "resume", status=2))
         region_tool(eu, "resume", "--nothing-lost", "--namespace", "1")
         self.expect_suspended(eu, us)
-        region_tool(eu, "resume", "--nothing-lost")
+        self.assertIn("suspended again", region_tool(eu, "resume", "--nothing-lost"))
         wait_for("the retained write", lambda: us.call("GET", "price") == b"fork")
         node.kill()
         node.start()

@@ -316,7 +316,10 @@ fn resume(common: &Common) -> Result<u8, ToolError> {
                 .into(),
         ));
     }
-    println!("Resumed the namespace's links and sinks.");
+    println!(
+        "Resumed the namespace's links and sinks. If one finds that writes were lost when it \
+         reconnects, it is suspended again; check `corewheel region status` in a few seconds."
+    );
     Ok(0)
 }
 
