@@ -3,6 +3,7 @@
 //! The catalog persists which connectors should be running. Their reports are only in a leader's
 //! memory, so after a restart or a failover a connector is down until it reports again.
 
+use crate::loads::Queues;
 use config::settings::Settings;
 use persistence::records::catalog::Catalog;
 use serde::{Deserialize, Serialize};
@@ -80,8 +81,17 @@ pub(crate) struct Status {
     name: String,
     /// The age of the report.
     silent_ms: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    read_through: Option<ReadThroughStatus>,
     #[serde(flatten)]
     report: Report,
+}
+
+#[derive(Serialize)]
+struct ReadThroughStatus {
+    prefix: String,
+    /// `None` in a group without partitions, which has no misses and no connector.
+    serves_loads: Option<bool>,
 }
 
 type ConnectorId = (Db, Kind, String);
@@ -109,7 +119,14 @@ impl Reports {
         }
     }
 
-    pub(crate) fn list(&self, catalog: &Catalog, settings: &Settings, now_ms: u64) -> Vec<Status> {
+    /// `loads` is `None` if this group has no partitions.
+    pub(crate) fn list(
+        &self,
+        catalog: &Catalog,
+        settings: &Settings,
+        loads: Option<&Queues>,
+        now_ms: u64,
+    ) -> Vec<Status> {
         let reports = self.lock();
         let describe = |id: ConnectorId| {
             let received = reports.get(&id);
@@ -118,7 +135,11 @@ impl Reports {
                 .map(|(_, report)| report.clone())
                 .unwrap_or_default();
             let is_late = silent_ms.is_none_or(|silent_ms| silent_ms > report.timeout_ms);
-            if is_late && report.state != State::Failed {
+            let read_through = read_through_status(catalog, &id, loads, now_ms);
+            let fails_loads = read_through
+                .as_ref()
+                .is_some_and(|status| status.serves_loads == Some(false));
+            if (is_late || fails_loads) && report.state != State::Failed {
                 report.state = State::Down;
             }
             if let (State::Down | State::Failed, Some(lag_ms)) = (report.state, &mut report.lag_ms)
@@ -132,6 +153,7 @@ impl Reports {
                 kind: kind.name(),
                 name,
                 silent_ms,
+                read_through,
                 report,
             }
         };
@@ -141,6 +163,21 @@ impl Reports {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<ConnectorId, (u64, Report)>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+fn read_through_status(
+    catalog: &Catalog,
+    (db, kind, name): &ConnectorId,
+    loads: Option<&Queues>,
+    now_ms: u64,
+) -> Option<ReadThroughStatus> {
+    let sink = catalog.sink(*db, name.as_bytes());
+    let sink = sink.filter(|_| *kind == Kind::Sink)?;
+    let settings = sink.read_through?;
+    Some(ReadThroughStatus {
+        prefix: String::from_utf8_lossy(&sink.prefix).into(),
+        serves_loads: loads.map(|loads| loads.is_served((*db, sink.id), settings, now_ms)),
+    })
 }
 
 /// In order.
@@ -171,26 +208,29 @@ pub(crate) fn collect(statuses: &[Status], out: &mut Scrape) {
         (labels, u8::from(is_up).into())
     });
     out.add_series(metrics::CONNECTOR_UP, liveness.collect());
-    let mut add = |metric, sample: fn(&Report) -> Option<Sample>| {
+    let mut add = |metric, sample: fn(&Status) -> Option<Sample>| {
         let series = statuses.iter().filter_map(|status| {
             let labels = vec![status.namespace.clone(), status.name.clone()];
-            Some((labels, sample(&status.report)?))
+            Some((labels, sample(status)?))
         });
         let series: Vec<_> = series.collect();
         if !series.is_empty() {
             out.add_series(metric, series);
         }
     };
-    add(metrics::MIRROR_LAG_SECONDS, |report| {
-        Some(Sample::Float(report.lag_ms? as f64 / 1000.0))
+    add(metrics::SINK_READ_THROUGH_UP, |status| {
+        Some(u8::from(status.read_through.as_ref()?.serves_loads?).into())
     });
-    add(metrics::MIRROR_LAG_BYTES, |report| {
-        report.lag_bytes.map(Into::into)
+    add(metrics::MIRROR_LAG_SECONDS, |status| {
+        Some(Sample::Float(status.report.lag_ms? as f64 / 1000.0))
     });
-    add(metrics::MIRROR_COPYING_TABLES, |report| {
-        report.copying_tables.map(Into::into)
+    add(metrics::MIRROR_LAG_BYTES, |status| {
+        status.report.lag_bytes.map(Into::into)
     });
-    add(metrics::MIRROR_REJECTED_ROWS, |report| {
-        report.rejected_rows.map(Into::into)
+    add(metrics::MIRROR_COPYING_TABLES, |status| {
+        status.report.copying_tables.map(Into::into)
+    });
+    add(metrics::MIRROR_REJECTED_ROWS, |status| {
+        status.report.rejected_rows.map(Into::into)
     });
 }

@@ -102,10 +102,18 @@ struct Queue {
     misses: BTreeMap<(u64, Box<[u8]>), Queued>,
     /// When a connector was last in contact or, before that, the first miss came.
     contact_ms: u64,
+    /// Whether a connector has ever asked for misses.
+    has_been_polled: bool,
     /// The cores on which a connector waits.
     waiting: BTreeSet<CoreId>,
     /// By [`Outcome`].
     outcomes: [u64; OUTCOME_NAMES.len()],
+}
+
+impl Queue {
+    fn is_silent(&self, settings: ReadThrough, now_ms: u64) -> bool {
+        now_ms > self.contact_ms + settings.timeout_ms.max(SILENCE_MS_MIN)
+    }
 }
 
 struct Queued {
@@ -126,7 +134,7 @@ impl Queues {
             contact_ms: now_ms,
             ..Queue::default()
         });
-        if now_ms > queue.contact_ms + settings.timeout_ms.max(SILENCE_MS_MIN) {
+        if queue.is_silent(settings, now_ms) {
             queue.misses.clear();
             return None;
         }
@@ -149,6 +157,7 @@ impl Queues {
         let mut queues = self.lock();
         let queue = queues.entry((db, sink)).or_default();
         queue.contact_ms = now_ms;
+        queue.has_been_polled = true;
         let is_overdue = |queued: &Queued| now_ms > queued.queued_ms + settings.timeout_ms;
         while let Some(oldest) = queue.misses.first_entry()
             && is_overdue(oldest.get())
@@ -183,6 +192,13 @@ impl Queues {
             let name = (miss.id, miss.key.clone());
             queue.misses.remove(&name).is_some()
         });
+    }
+
+    /// Whether a connector is there to answer a miss.
+    pub(crate) fn is_served(&self, sink: SinkId, settings: ReadThrough, now_ms: u64) -> bool {
+        let queues = self.lock();
+        let queue = queues.get(&sink);
+        queue.is_some_and(|queue| queue.has_been_polled && !queue.is_silent(settings, now_ms))
     }
 
     pub(crate) fn count(&self, sink: SinkId, outcome: Outcome) {

@@ -118,7 +118,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Sink {{ $labels.sink }} is {{ $value | humanizeDuration }} behind"
-          description: "Unsent keys cannot be evicted. Start its connector, or drop the sink."
+          description: "Unsent keys cannot be evicted. Start its connector, or drop the sink if it is retired."
       - alert: CorewheelSinkDown
         expr: >-
           max by (job, namespace, sink) (corewheel_sink_lag_seconds) > 60 and on (job, namespace, sink)
@@ -128,6 +128,20 @@ groups:
         annotations:
           summary: "Sink {{ $labels.sink }} has unsent changes and no working connector"
           description: "Start its connector, or check its log and its database."
+      - alert: CorewheelReadThroughDown
+        expr: min by (job, namespace, sink) (corewheel_sink_read_through_up) == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Read-through sink {{ $labels.sink }} has no working connector"
+          description: "Commands on keys that are not in memory fail. Start its connector, or check its log and its database."
+      - alert: CorewheelReadThroughFailing
+        expr: sum by (job, namespace, sink) (increase(corewheel_sink_loads_total{outcome="failed"}[5m])) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Read-through sink {{ $labels.sink }} keeps failing to load keys"
+          description: "Its database may be slow, a row invalid, or memory full. The clients' errors name the cause."
       - alert: CorewheelMirrorDown
         expr: max by (job, namespace, name) (corewheel_connector_up{kind="mirror"}) == 0
         for: 1m
@@ -155,7 +169,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Mirror {{ $labels.mirror }} has set {{ $value }} rows aside"
-          description: "They have no keys. The connector's log names each row and the cause."
+          description: "Corewheel rejected them or the filter failed, so they have no keys. The connector's log names each row and the cause."
       - alert: CorewheelLoginsFail
         expr: rate(corewheel_access_denied_total{reason="login"}[5m]) > 1
         for: 5m

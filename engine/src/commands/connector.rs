@@ -129,9 +129,12 @@ pub(super) fn receives_reports<K: Kernel>(ctx: &CommandContext<'_, K>) -> bool {
 
 pub(super) fn list<K: Kernel>(ctx: &CommandContext<'_, K>) -> Vec<crate::connectors::Status> {
     let shared = ctx.shared();
+    let view = shared.groups.view();
+    let has_partitions = view.is_none_or(|view| view.map.partitions_of(view.own).next().is_some());
+    let loads = has_partitions.then_some(&shared.loads);
     shared
         .connector_reports
-        .list(&shared.catalog.get(), ctx.settings(), ctx.now_ms())
+        .list(&shared.catalog.get(), ctx.settings(), loads, ctx.now_ms())
 }
 
 /// The mirror's name, if the user may write the mirror's state keys.

@@ -1,8 +1,10 @@
 //! Detects server problems from `INFO` and suggests a fix for each. `status`, `doctor` and the
 //! console all report these.
 
+use crate::cluster::{cell, items};
 use crate::format::{bytes, percent, span};
 use crate::info::Info;
+use crate::reply::harmless;
 use serde::Serialize;
 use std::collections::BTreeMap;
 
@@ -25,6 +27,28 @@ pub(crate) struct Problem {
     pub(crate) what: String,
     /// What to do about it.
     pub(crate) fix: String,
+}
+
+pub(crate) const LOADS_FIX: &str = "start its connector, or check its log and its database; \
+    `corewheel region status` shows whether the sink is suspended";
+
+/// Whether this element of `CONNECTOR STATUS` is a read-through sink whose misses fail.
+pub(crate) fn fails_loads(connector: &serde_json::Value) -> bool {
+    connector["read_through"]["serves_loads"] == false
+}
+
+/// The read-through sinks in a reply to `CONNECTOR STATUS` whose misses fail.
+pub(crate) fn load_problems(connectors: &serde_json::Value) -> Vec<Problem> {
+    let failing = items(connectors).iter().filter(|each| fails_loads(each));
+    let problem = |sink: &serde_json::Value| Problem {
+        what: harmless(&format!(
+            "read-through sink {} of namespace {} cannot load the keys that are not in memory",
+            cell(&sink["name"]),
+            cell(&sink["namespace"])
+        )),
+        fix: LOADS_FIX.into(),
+    };
+    failing.map(problem).collect()
 }
 
 pub(crate) fn problems(info: &Info) -> Vec<Problem> {

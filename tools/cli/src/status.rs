@@ -2,7 +2,7 @@
 //! health.
 
 use crate::format::{bytes, count, micros, percent, span, strip};
-use crate::health::{Problem, problems};
+use crate::health::{Problem, load_problems, problems};
 use crate::histogram::Histogram;
 use crate::info::Info;
 use crate::link::{Link, WaitPolicy};
@@ -143,12 +143,9 @@ fn execute(options: &StatusOptions) -> Result<u8, ToolError> {
         latency.as_ref().and_then(latency_of),
         link.endpoint().to_string(),
     );
-    // Only leaders know the state of links, so it is not in `INFO`. The request is the last one,
-    // because it times out while a group has no leader.
-    if status.replica_set.is_some()
-        && let Some(report) = region_status(&mut link)
-    {
-        status.problems.extend(link_problems(&report));
+    if info.get("corewheel_version").is_some() {
+        // The other problems are still worth showing if a leader does not answer.
+        let _ = add_leader_problems(&mut link, &mut status);
         status.healthy = status.problems.is_empty();
     }
     let text = match options.output {
@@ -159,10 +156,22 @@ fn execute(options: &StatusOptions) -> Result<u8, ToolError> {
     Ok(if status.healthy { 0 } else { EXIT_FAILED })
 }
 
-/// `None` if the user lacks the permission, or the server cannot answer.
-fn region_status(link: &mut Link) -> Option<serde_json::Value> {
-    let text = reply::text(&link.ask("REGION STATUS ALL").ok()?)?;
-    serde_json::from_str(&text).ok()
+/// Only leaders know the state of connectors and links, so it is not in `INFO`. These requests are
+/// the last ones, because they time out while a group has no leader.
+fn add_leader_problems(link: &mut Link, status: &mut Status) -> Result<(), ToolError> {
+    let connectors = json_status(link, "CONNECTOR")?;
+    status.problems.extend(load_problems(&connectors));
+    if status.replica_set.is_some() {
+        let namespaces = json_status(link, "REGION")?;
+        status.problems.extend(link_problems(&namespaces));
+    }
+    Ok(())
+}
+
+/// Null if the user lacks the permission, or the server the command.
+fn json_status(link: &mut Link, command: &str) -> Result<serde_json::Value, ToolError> {
+    let text = reply::text(&link.call(&[command, "STATUS", "ALL"])?);
+    Ok(serde_json::from_str(&text.unwrap_or_default()).unwrap_or_default())
 }
 
 fn latency_of(reply: &wire::Value) -> Option<Latency> {

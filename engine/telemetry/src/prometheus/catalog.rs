@@ -124,6 +124,8 @@ metrics! {
         "Changed keys that the sink has not acknowledged.";
     SINK_LOADS_TOTAL: Counter "corewheel_sink_loads_total" [namespace, sink, outcome]
         "Loads of missing keys by a read-through sink: found, absent or failed.";
+    SINK_READ_THROUGH_UP: Gauge "corewheel_sink_read_through_up" [namespace, sink]
+        "1 if a connector answers the misses of a read-through sink.";
     CONNECTOR_UP: Gauge "corewheel_connector_up" [namespace, kind, name]
         "1 if the connector of a mirror or sink is in contact with this leader.";
     MIRROR_LAG_SECONDS: Gauge "corewheel_mirror_lag_seconds" [namespace, mirror]

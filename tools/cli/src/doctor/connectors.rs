@@ -3,6 +3,7 @@
 use super::checks::{Finding, Verdict, finding, good};
 use super::facts::Facts;
 use crate::cluster::{cell, items};
+use crate::health::{LOADS_FIX, fails_loads};
 use crate::reply::harmless;
 use serde_json::Value;
 
@@ -27,6 +28,16 @@ fn connector(status: &Value) -> Option<Finding> {
     let rejected_rows = status["rejected_rows"].as_u64().unwrap_or(0);
     let stale = "Its keys no longer follow PostgreSQL, and its slot retains WAL.";
     match &*state {
+        _ if fails_loads(status) => {
+            let reason = "Commands on its keys that are not in memory fail with TRYAGAIN.";
+            finding(CHECK, Verdict::Bad, measured, reason, LOADS_FIX)
+        }
+        // Dropping it would make its evicted keys look absent.
+        "down" if status["read_through"].is_object() => {
+            let reason = "This group gets no reads from its connector.";
+            let fix = "if the group has partitions, check the connector's log and its database";
+            finding(CHECK, Verdict::Advice, measured, reason, fix)
+        }
         // A sink that runs with `--once` is down between its runs.
         "down" if kind == "sink" => {
             let reason = "Its table gets no changes, and unsent keys cannot be evicted.";
@@ -51,8 +62,9 @@ fn connector(status: &Value) -> Option<Finding> {
         }
         _ if rejected_rows > 0 => {
             let measured = format!("{measured}, {rejected_rows} rows set aside");
-            let reason = "Corewheel rejected these rows, so they have no keys.";
-            let fix = "correct them in PostgreSQL; the connector's log names them";
+            let reason = "These rows have no keys: Corewheel rejected them, or the mirror's \
+                --where filter failed on them.";
+            let fix = "correct the rows or the filter; the connector's log names each cause";
             finding(CHECK, Verdict::Advice, measured, reason, fix)
         }
         _ => good(CHECK, measured),
@@ -82,5 +94,22 @@ mod tests {
         ] {
             assert_eq!(connector(&status).unwrap().verdict, verdict, "{status}");
         }
+    }
+
+    #[test]
+    fn never_advises_dropping_a_read_through_sink() {
+        for (serves_loads, verdict) in [(Some(false), Verdict::Bad), (None, Verdict::Advice)] {
+            let read_through = json!({"serves_loads": serves_loads});
+            let status = json!({"state": "down", "kind": "sink", "read_through": read_through});
+            let found = connector(&status).unwrap();
+            assert_eq!(found.verdict, verdict);
+            assert!(!found.fix.contains("DROP"), "{}", found.fix);
+        }
+    }
+
+    #[test]
+    fn a_filter_can_be_why_rows_are_set_aside() {
+        let found = connector(&json!({"state": "streaming", "rejected_rows": 1})).unwrap();
+        assert!(found.reason.contains("--where"), "{}", found.reason);
     }
 }
