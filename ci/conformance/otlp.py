@@ -106,5 +106,5 @@ def a_failure_names_the_url_without_its_password() -> None:
 
 
 if __name__ == "__main__":
-    encodings = [the_variable_selects_protobuf, the_variable_of_a_signal_wins_and_is_obeyed, rejected_json_is_sent_again_as_the_same_message]
-    run_functions([*encodings, a_failure_names_the_url_without_its_password])
+    variables = [the_variable_selects_protobuf, the_variable_of_a_signal_wins_and_is_obeyed]
+    run_functions([*variables, rejected_json_is_sent_again_as_the_same_message, a_failure_names_the_url_without_its_password])
