@@ -51,6 +51,13 @@ impl StoreError {
         }
     }
 
+    /// `cause` must not quote the value. Redacting a short secret would garble the message.
+    pub(crate) fn of_variable(name: &str, cause: &str) -> StoreError {
+        StoreError {
+            text: format!("invalid {name}: {cause}"),
+        }
+    }
+
     /// Describes the failure of operation `what` on the object at `place`.
     pub(crate) fn of(
         what: &str,

@@ -54,8 +54,9 @@ pub(crate) fn check(
             Some(Kind::IdentityUrl | Kind::UrlPath) if value.is_empty() => {
                 checked.remove(name);
             }
-            Some(kind) => check_value(kind, value)
-                .map_err(|cause| StoreError::new(format!("invalid {name}: {cause}")))?,
+            Some(kind) => {
+                check_value(kind, value).map_err(|cause| StoreError::of_variable(name, &cause))?
+            }
         }
     }
     Ok(checked)
