@@ -168,6 +168,16 @@ def a_table_that_is_being_written_is_refused(source: Source) -> None:
         assert rows(source) == keys(server)
 
 
+def a_failure_after_catching_up_ends_at_the_limit(source: Source) -> None:
+    with corewheel() as server:
+        call(server, "SET", "k:a", 1, "EX", 1000)
+        connect("sink", source, server, *ONCE)
+        read_only = f"postgres://postgres@127.0.0.1:{source.port}/postgres?options=-c%20default_transaction_read_only%3Don"
+        for flags in (ONCE, ["--prefix=k:"]):
+            log = connect("sink", read_only, server, *flags, "--retry-for=1", status=1)
+            assert "read-only transaction" in log and "retried for 1 s" in log, log
+
+
 if __name__ == "__main__":
     cases = [
         flushes_lose_no_unread_change,
@@ -178,5 +188,6 @@ if __name__ == "__main__":
         lost_data_causes_a_warning,
         a_cluster_stops_once_another_has_written_its_table,
         a_table_that_is_being_written_is_refused,
+        a_failure_after_catching_up_ends_at_the_limit,
     ]
     run_functions(with_fixture(new_source, cases))

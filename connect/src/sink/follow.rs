@@ -247,7 +247,9 @@ impl Session<'_> {
                 has_changes |= !page.changes.is_empty();
                 now_ms = now_ms.min(page.now_ms);
             }
-            *has_progressed = true;
+            // A pass that has nothing to write is no progress yet, since a later step may be the
+            // one that keeps failing.
+            *has_progressed |= has_changes && complete < served;
             let is_caught_up = complete == partition::COUNT && served == complete;
             // This pass has acknowledged the page that started the copy.
             if was_check_due && !self.gaps.is_check_due {
@@ -258,8 +260,13 @@ impl Session<'_> {
             if is_done || maintained_at.elapsed() >= MAINTENANCE_INTERVAL {
                 self.table.delete_expired(now_ms)?;
                 if served < partition::COUNT {
+                    // Only an error counts toward the limit. The next attempt discovers too.
+                    if self.options.once {
+                        return Err(Error::Transient("some partitions are not served".into()));
+                    }
                     self.cluster.discover()?;
                 }
+                *has_progressed = true;
                 maintained_at = Instant::now();
             }
             self.progress.report(is_caught_up, is_done);
