@@ -86,7 +86,7 @@ def front_ends() -> None:
         assert http_get(server, "/v1/keys/k:z")[0] == 503
 
         # `connect load` restores an item whole, and leaves an existing key's flags alone.
-        connect("sink", sink.database, server, "--prefix=k:", "--drop")
+        connect("sink", sink.database, server, "--prefix=k:", "--drop", "--force")
         call(server, "FLUSHDB")
         assert memcached(b"set k:b 5 0 1\r\nx") == b"STORED\r\n"
         assert "4 keys loaded, 1 already existed" in connect("load", sink.database, server)

@@ -50,7 +50,7 @@ def a_sink_needs_a_log() -> None:
                 assert result.returncode > 0 and "sink rows" in result.stderr and cause in result.stderr, result
             server.start()
             assert wait_for("recovery", lambda: call(server, "GET", "k:unsent")) == b"1"
-        call(server, "SINK", "DROP", "rows")
+        call(server, "SINK", "DROP", "rows", "FORCE")
         call(server, "CONFIG", "SET", "durability", "none")
 
 
@@ -71,7 +71,7 @@ def replicas_are_refused_in_both_orders() -> None:
             client.call("REPLCONF", "rdb-only", 1)
             assert client.call("PSYNC", "?", -1).startswith(b"FULLRESYNC")
 
-        call(primary, "SINK", "DROP", "rows")
+        call(primary, "SINK", "DROP", "rows", "FORCE")
         call(replica, "CLIENT", "KILL", "TYPE", "master")
         wait_for("the link", lambda: replication(replica)["master_link_status"] == "up")
 
@@ -114,7 +114,7 @@ def keys_never_look_absent_after_a_restore() -> None:
         tool("restore", "--from", f"{root}/store", "--dir", f"{root}/{name}")
         with corewheel("--dir", f"{root}/{name}", durable=False) as server:
             assert "--reset" in connect("sink", database, server, *SINK, "--once", "--load-timeout-ms=100", status=1)
-            assert "FLUSHDB" in connect("sink", database, server, *SINK, "--reset", status=1)
+            assert "--discard-keys" in connect("sink", database, server, *SINK, "--reset", status=1)
             if name == "rows":
                 call(server, "FLUSHDB")
             connect("sink", database, server, *SINK, "--reset", "--load-timeout-ms=100", *["--take-over"] * (name == "keys"))

@@ -3,13 +3,14 @@
 `SEED` selects the faults and the load.
 """
 
+import json
 import os
 import random
 import signal
 from collections.abc import Callable, Sequence
 
 from connect._read_through import ReadThrough, Worker, loads, modelled
-from connect._sink import Database, Sqlite, rows
+from connect._sink import Database, Sqlite, connect, pipeline, rows
 from judge import resp
 from judge.connectors import Source, call, corewheel, crash, new_source
 from judge.polling import wait_for
@@ -105,8 +106,29 @@ def moving_partitions(source: Source) -> None:
         assert report[report.index(b"complete") + 1] == 1 and not rows(source), report
 
 
+def a_reset_discards_the_keys_of_every_group() -> None:
+    database = Sqlite()
+    flags = ["--prefix=k:", "--read-through"]
+    stored = {f"k:{index}".encode(): ("string", b"row", None) for index in range(100)}
+    with ShardedCluster(COREWHEEL, nodes=1) as cluster:
+        cluster.add_group("g1")
+        first, second = (group.leader() for group in cluster.groups.values())
+        pipeline(first, (["SET", key, "row"] for key in stored))
+        connect("sink", database, first, *flags, "--once")
+        # A group without partitions has no misses to fail.
+        wait_for("the sink", lambda: json.loads(call(second, "CONNECTOR", "STATUS")))
+        statuses = [json.loads(call(node, "CONNECTOR", "STATUS"))[0] for node in (first, second)]
+        assert [status["read_through"]["serves_loads"] for status in statuses] == [False, None]
+        pipeline(first, (["SET", key, "outdated"] for key in stored))
+        cluster.rebalance()
+        assert call(first, "DBSIZE") > 0 and call(second, "DBSIZE") > 0
+        connect("sink", database, first, *flags, "--reset", "--discard-keys")
+        connect("sink", database, first, *flags, "--once")
+        assert call(first, "DBSIZE") == call(second, "DBSIZE") == 0 and rows(database) == stored
+
+
 if __name__ == "__main__":
     print(f"SEED={SEED}")
     use_default_elections()
     on_postgres = with_fixture(new_source, [standalone, replica_set, moving_partitions])
-    run_functions([sqlite, random_eviction, another_group_disconnects_its_replica, *on_postgres])
+    run_functions([sqlite, random_eviction, another_group_disconnects_its_replica, a_reset_discards_the_keys_of_every_group, *on_postgres])

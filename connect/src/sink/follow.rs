@@ -12,7 +12,7 @@ use super::progress::Progress;
 use super::read_through::{Loaders, Source};
 use super::retry::retry;
 use super::table::Table;
-use super::{SinkOptions, registry};
+use super::{SinkOptions, registry, reset};
 use crate::corewheel::cluster::Cluster;
 use crate::corewheel::resp::Reply;
 use crate::corewheel::{partition, scan};
@@ -74,7 +74,7 @@ pub(crate) fn run(options: &SinkOptions) -> Result<()> {
                     return drop_sink(options, &mut table, cluster);
                 }
                 if options.reset {
-                    return reset_sink(options, &mut table, cluster);
+                    return reset::run(options, &mut table, cluster);
                 }
                 let name = create_sink(options, &mut table, cluster, was_registered)?;
                 if !std::mem::replace(&mut was_registered, true) {
@@ -133,39 +133,18 @@ fn create_sink(
     Ok(name)
 }
 
-fn create_request(options: &SinkOptions, name: &str) -> ArgList {
+pub(super) fn create_request(options: &SinkOptions, name: &str) -> ArgList {
     let mut create = ArgList::of(&["SINK", "CREATE", name, &options.prefix]);
     if options.read_through {
         create.push("READTHROUGH");
         create.push(options.load_timeout_ms.to_string());
         create.push(options.absent_ms.to_string());
     }
-    if options.reset {
-        create.push("RESET");
-    }
     create
 }
 
-/// The next start copies the keys that are in memory, as for a new sink.
-fn reset_sink(options: &SinkOptions, table: &mut Table<'_>, cluster: &mut Cluster) -> Result<()> {
-    let name = lock_existing(options, table, cluster)?;
-    if !options.take_over && may_have_keys(cluster, table.prefix)? {
-        return Err(Error::Fatal(format!(
-            "the keys in memory could overwrite newer rows of {}; run FLUSHDB first to continue \
-             from the rows, or pass --take-over to keep the keys",
-            table.name
-        )));
-    }
-    registry::remove(table)?;
-    registry::insert(table, &cluster.config.namespace, &name)?;
-    cluster.owner(0)?.call(&create_request(options, &name))?;
-    table.database.execute("COMMIT")?;
-    log!("reset sink {name}; start its connector again");
-    Ok(())
-}
-
 /// Locks the registry, and returns the name of a sink that must be in it.
-fn lock_existing(
+pub(super) fn lock_existing(
     options: &SinkOptions,
     table: &mut Table<'_>,
     cluster: &Cluster,
@@ -179,7 +158,7 @@ fn lock_existing(
     })
 }
 
-fn may_have_keys(cluster: &mut Cluster, prefix: &str) -> Result<bool> {
+pub(super) fn may_have_keys(cluster: &mut Cluster, prefix: &str) -> Result<bool> {
     let mut has_keys = false;
     let scanned = scan::keys(cluster, &scan::prefix_pattern(prefix, 0), |keys| {
         has_keys |= !keys.is_empty();
@@ -196,7 +175,11 @@ fn drop_sink(options: &SinkOptions, table: &mut Table<'_>, cluster: &mut Cluster
     let name = lock_existing(options, table, cluster)?;
     registry::remove(table)?;
     let leader = cluster.owner(0)?;
-    leader.send(&ArgList::of(&["SINK", "DROP", &name]).request())?;
+    let mut request = ArgList::of(&["SINK", "DROP", &name]);
+    if options.force {
+        request.push("FORCE");
+    }
+    leader.send(&request.request())?;
     match leader.receive_unchecked()? {
         Reply::Error(text) if Code::of(&text) == Code::NoSink => {
             log!("warning: this Corewheel server has no sink {name}")
@@ -367,7 +350,7 @@ impl Session<'_> {
 
     fn takeover_refused(&self) -> Error {
         let alternative = if self.options.read_through {
-            "run FLUSHDB and `connect sink --reset` to continue from the rows".to_owned()
+            "pass --reset --discard-keys to continue from the rows".to_owned()
         } else {
             format!("run SINK DROP {} and use another --table", self.name)
         };

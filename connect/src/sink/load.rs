@@ -5,7 +5,7 @@ use super::database::Cell;
 use super::retry::retry;
 use super::row::StoredRow;
 use super::table::Table;
-use super::{LoadOptions, PROGRESS_INTERVAL, describe_key};
+use super::{LoadOptions, PROGRESS_INTERVAL, describe_key, load_check};
 use crate::corewheel::cluster::Cluster;
 use crate::corewheel::partition;
 use crate::corewheel::resp::Reply;
@@ -34,6 +34,7 @@ pub(crate) fn run(options: &LoadOptions) -> Result<()> {
             name: &options.endpoints.table,
             prefix: &options.prefix,
         };
+        cluster.attempt(|cluster| load_check::check(&mut table, cluster))?;
         let mut batch = Batch::default();
         let mut counts = Counts::default();
         let mut rows = 0u64;

@@ -64,10 +64,16 @@ pub(crate) struct SinkOptions {
     /// Remove the sink and exit; its rows stay
     #[arg(long, conflicts_with = "once")]
     pub(super) drop: bool,
+    /// With --drop, also remove a read-through sink, whose evicted keys then look absent
+    #[arg(long, requires = "drop")]
+    pub(super) force: bool,
     /// Discard a read-through sink's cursor and backlog, as after a restore, and exit; unlike
     /// --drop, this never lets keys look absent
     #[arg(long, requires = "read_through", conflicts_with_all = ["once", "drop"])]
     pub(super) reset: bool,
+    /// With --reset, remove the prefix's keys from memory, and continue from the rows
+    #[arg(long, requires = "reset", conflicts_with = "take_over")]
+    pub(super) discard_keys: bool,
     #[command(flatten)]
     pub(super) heartbeat: HeartbeatOptions,
     #[command(flatten)]

@@ -7,6 +7,8 @@ use crate::error::{Error, Result};
 use crc::{CRC_64_XZ, Crc};
 
 const OWN_ROW: &str = "table_name = $1 AND prefix = $2";
+/// The cursor while `--discard-keys` is unfinished. No cursor of the server is this short.
+const FENCE: &[u8] = b"reset";
 
 /// Starts a transaction in which no other connector adds or removes a sink. Returns the name of
 /// this one, if it is registered.
@@ -96,12 +98,36 @@ pub(super) fn reset_cursors(table: &mut Table<'_>) -> Result<()> {
 }
 
 pub(super) fn cursor(table: &mut Table<'_>) -> Result<Vec<u8>> {
-    query(
-        table,
-        &format!("SELECT cursor FROM corewheel_sinks WHERE {OWN_ROW}"),
-        &[],
-    )?
-    .ok_or_else(dropped)
+    let select = format!("SELECT cursor FROM corewheel_sinks WHERE {OWN_ROW}");
+    let cursor = query(table, &select, &[])?.ok_or_else(dropped)?;
+    if cursor == FENCE {
+        return Err(Error::Fatal(
+            "a reset of the sink is unfinished; unless it is still running, pass --reset \
+             --discard-keys again"
+                .into(),
+        ));
+    }
+    Ok(cursor)
+}
+
+/// Keeps all connectors from committing a page, until the sink is registered again.
+pub(super) fn fence(table: &mut Table<'_>) -> Result<()> {
+    let update = format!("UPDATE corewheel_sinks SET cursor = $3 WHERE {OWN_ROW}");
+    query(table, &update, &[FENCE]).map(drop)
+}
+
+/// False only if this is certainly not the name of one of the table's sinks.
+pub(super) fn may_list(table: &mut Table<'_>, name: &str) -> Result<bool> {
+    if !table.database.has_table("corewheel_sinks")? {
+        return Ok(false);
+    }
+    let select = "SELECT name FROM corewheel_sinks WHERE table_name = $1 AND name = $2";
+    let parameters = [table.name.as_bytes(), name.as_bytes()];
+    match table.database.query(select, &parameters) {
+        // The role of a load needs no access to the registry.
+        Err(Error::Fatal(_)) => Ok(true),
+        rows => Ok(!rows?.is_empty()),
+    }
 }
 
 /// Commits a page with its cursor. Returns false, and writes nothing, unless the stored cursor is

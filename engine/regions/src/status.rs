@@ -6,7 +6,7 @@ use config::settings::Settings;
 use replication::Network;
 use serde_json::{Value, json};
 use shards::Db;
-use shards::change_index::{Backlog, Counts, Definition, Definitions, SINK_ROLLED_BACK};
+use shards::change_index::{Backlog, Counts, Definition, Definitions, Sink, SinkCursor};
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use telemetry::prometheus::{Sample, Scrape, catalog};
@@ -16,9 +16,20 @@ pub(crate) const LINK_SUSPENDED: &str = "this data was restored, recovered or co
     the original, unlink, empty the namespace and link again, or run `corewheel region resume \
     --nothing-lost` if it was only moved";
 pub const SINK_SUSPENDED: &str = "this data was restored, recovered or copied, and could overwrite \
-    newer rows; to replace the original, run `connect load --replace` and `connect sink --drop` \
-    (with --read-through, FLUSHDB and `connect sink --reset`), or `corewheel region resume \
-    --nothing-lost` if it was only moved";
+    newer rows; to replace the original, run `connect load --replace` and `connect sink --drop`, \
+    or `corewheel region resume --nothing-lost` if it was only moved";
+const READ_THROUGH_SUSPENDED: &str = "this data was restored, recovered or copied, and could \
+    overwrite newer rows; to replace the original, run `connect sink --read-through --reset \
+    --discard-keys`, or `corewheel region resume --nothing-lost` if it was only moved";
+
+/// The error of a sink that predates a fork, with the steps for its kind.
+#[doc(hidden)]
+pub fn why_suspended(sink: &Sink) -> &'static str {
+    match sink.read_through {
+        Some(_) => READ_THROUGH_SUSPENDED,
+        None => SINK_SUSPENDED,
+    }
+}
 
 /// One link or sink on one core, or the sum over several. Groups exchange it, so its layout is
 /// fixed.
@@ -284,9 +295,10 @@ pub fn describe(
     let sinks = definition.sinks.iter().map(|sink| {
         let report = Report::sum(reports, sink.id).unwrap_or_default();
         let error = if is_suspended(sink.id) {
-            Some(SINK_SUSPENDED)
+            Some(why_suspended(sink))
         } else {
-            report.is_rolled_back().then_some(SINK_ROLLED_BACK)
+            let cause = SinkCursor::why_rolled_back(sink.read_through.is_some());
+            report.is_rolled_back().then_some(cause)
         };
         json!({
             "name": sink.name,

@@ -17,6 +17,11 @@ use shards::wal::FeatureLevel;
 use std::sync::Arc;
 use wire::Reply;
 
+const DROP_NEEDS_FORCE: &str = "this sink reads through: without it, the keys that are only in its \
+    table look absent, and INCR on them starts from zero. After a restore, run `connect sink \
+    --read-through --reset --discard-keys` instead. To retire it, run `connect sink --drop \
+    --force`, or add FORCE to SINK DROP";
+
 /// An error's text, with its code.
 type Outcome<T = ()> = Result<T, String>;
 
@@ -107,7 +112,15 @@ fn run<K: Kernel>(
         "sink|drop" => {
             let sink = named_sink(ctx, request)?;
             let access = access_of(sink.read_through);
+            let is_forced = match args[1..] {
+                [] => false,
+                [option] if option.eq_ignore_ascii_case(b"force") => true,
+                _ => return Err(errors::SYNTAX.into()),
+            };
             edit(ctx, request, (&sink.prefix, access), |definition| {
+                if sink.read_through.is_some() && !is_forced {
+                    return Err(DROP_NEEDS_FORCE.into());
+                }
                 definition.sinks.retain(|other| other.id != sink.id);
                 Ok(())
             })
@@ -120,7 +133,7 @@ fn run<K: Kernel>(
                 .ok_or("ERR this sink does not read through")?;
             // Its rows may be from another history than the keys.
             if ctx.shared().is_suspended(db, sink.id) {
-                return Err(format!("SUSPENDED {}", status::SINK_SUSPENDED));
+                return Err(format!("SUSPENDED {}", status::why_suspended(&sink)));
             }
             if name == "sink|fill" {
                 return read_through::fill(ctx, request, &sink);
@@ -304,7 +317,7 @@ fn read<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request) -> Outcom
     // original wrote the table.
     let issuer = SinkCursor::issuer(request.args().get(3)).unwrap_or(sink.id);
     if ctx.shared().is_suspended(request.db, sink.id.min(issuer)) {
-        return Err(format!("SUSPENDED {}", status::SINK_SUSPENDED));
+        return Err(format!("SUSPENDED {}", status::why_suspended(&sink)));
     }
     let query = CoreQuery::ReadSink {
         db: request.db,

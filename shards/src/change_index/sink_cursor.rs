@@ -9,7 +9,10 @@ use wire::Reply;
 
 pub const SINK_ROLLED_BACK: &str = "this data lacks writes that the sink has read, and would \
     overwrite newer rows; to continue from the rows, run `connect load --replace` and `connect \
-    sink --drop` (with --read-through, FLUSHDB and `connect sink --reset`)";
+    sink --drop`";
+const READ_THROUGH_ROLLED_BACK: &str = "this data lacks writes that the sink has read, and would \
+    overwrite newer rows; to continue from the rows, run `connect sink --read-through --reset \
+    --discard-keys`";
 
 /// A cursor is encoded as the sink's ID and two numbers per partition, all little-endian.
 const CURSOR_BYTES: usize = (1 + 2 * PARTITIONS) * size_of::<u64>();
@@ -73,6 +76,16 @@ impl SinkCursor {
         })
     }
 
+    /// The error of a sink whose cursor is ahead of the data, with the steps for its kind.
+    #[doc(hidden)]
+    pub fn why_rolled_back(reads_through: bool) -> &'static str {
+        if reads_through {
+            READ_THROUGH_ROLLED_BACK
+        } else {
+            SINK_ROLLED_BACK
+        }
+    }
+
     /// The ID of the sink that issued a cursor.
     pub fn issuer(bytes: &[u8]) -> Option<u64> {
         bytes.first_chunk().copied().map(u64::from_le_bytes)
@@ -93,7 +106,8 @@ impl SinkCursor {
     /// prefixes, each with its partitions.
     pub fn reply(mut self, pages: &[SinkPage], now: u64, reply: &mut Reply<'_>) {
         if pages.iter().any(|page| page.is_rolled_back) {
-            return reply.error(&format!("SUSPENDED {SINK_ROLLED_BACK}"));
+            let cause = SinkCursor::why_rolled_back(self.reads_through);
+            return reply.error(&format!("SUSPENDED {cause}"));
         }
         pages.iter().for_each(|page| self.advance(page));
         reply.array(6 + usize::from(self.reads_through));

@@ -96,9 +96,9 @@ const SINK: &[Row] = &[
          [RESET]]",
         "Starts to retain the changes of a key prefix, and optionally to load its missing keys.",
     ),
-    definition("sink|drop", 3).docs(
-        "name",
-        "Removes a sink and the changes that it has not read.",
+    definition("sink|drop", -3).docs(
+        "name [FORCE]",
+        "Removes a sink and the changes that it has not read. A read-through sink needs FORCE.",
     ),
     operator("sink|fill", -9)
         .about("7.4.0", "O(n) in the size of the rows")
