@@ -1,5 +1,5 @@
 //! PgBouncer's own errors. They all have one SQLSTATE, whether or not a retry can help, so only
-//! their wording tells them apart.
+//! their wording distinguishes them.
 
 use crate::error::Error;
 
