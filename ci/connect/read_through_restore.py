@@ -15,7 +15,7 @@ from judge.suite import run_functions
 SINK = ["--prefix=k:", "--read-through"]
 RESET = [*SINK, "--reset", "--discard-keys"]
 ADVICE = "--read-through --reset --discard-keys"
-SMALL = ["--maxmemory", "12mb", "--maxmemory-policy", "allkeys-lru"]
+SMALL = ["--maxmemory", "6mb", "--maxmemory-policy", "allkeys-lru"]
 ALERTS = Path(__file__).parents[2] / "packaging/observe/alerts.yaml"
 UP = "corewheel_sink_read_through_up"
 
@@ -30,7 +30,7 @@ def a_restore_continues_from_the_table() -> None:
     database = Sqlite()
     root = database.folder.name
     with cache(database, *SMALL) as (server, sink):
-        for index in range(800):
+        for index in range(400):
             wait_for("capacity", lambda: call(server, "SET", f"k:{index}", "x" * 20_000))  # noqa: B023
         sink.stop()
         wait_for("capacity", lambda: call(server, "MSET", "k:balance", 100, "k:deleted", 1))
@@ -62,7 +62,7 @@ def a_restore_continues_from_the_table() -> None:
             assert rows(database) == stored
             assert wait_for("loads", lambda: call(server, "INCR", "k:cold")) == 1001
             assert call(server, "MGET", "k:balance", "k:deleted", "other") == [b"999", None, b"kept"]
-            assert all(call(server, "STRLEN", f"k:{index}") == 20_000 for index in range(0, 800, 20))
+            assert all(call(server, "STRLEN", f"k:{index}") == 20_000 for index in range(0, 400, 20))
             assert pipeline(server, [["SELECT", 1], ["GET", "k:tenant"]])[1] == b"kept"
 
 
