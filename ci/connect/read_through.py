@@ -192,6 +192,15 @@ def erasure_and_flushes(database: Database) -> None:
             wait_for("no rows", lambda: not rows(database))
 
 
+def loads_do_not_wait_for_the_commit_of_a_flush() -> None:
+    """That commit waits for the command on two shards that follows it, and the sink's next page for the commit."""
+    with cache(Sqlite(), load_timeout_ms=3000) as (server, _), server.client() as client:
+        for number in range(1, 21):
+            replies = exchange(client, "INCR k:{a}n; MSET k:{a}x 1 k:{b}x 1; FLUSHDB; DEL k:{a}x k:{b}x k:{b}none")
+            assert replies == [number, b"OK", b"OK", 2], replies
+        assert loads(server)["failed"] == 0
+
+
 def erasure_in_sqlite() -> None:
     erasure_and_flushes(Sqlite())
 
@@ -232,5 +241,5 @@ def model_with_kills(source: Source) -> None:
 
 if __name__ == "__main__":
     on_sqlite = [commands_match_a_namespace_without_a_sink, front_ends, loads_are_not_sent_back_and_absence_is_remembered]
-    on_sqlite += [errors_are_never_absence, erasure_in_sqlite, access]
+    on_sqlite += [errors_are_never_absence, erasure_in_sqlite, access, loads_do_not_wait_for_the_commit_of_a_flush]
     run_functions([*on_sqlite, *with_fixture(new_source, [simultaneous_misses_make_one_query, erasure_and_flushes, model_with_kills])])

@@ -9,7 +9,7 @@ use base::slot_map::CoreId;
 use config::settings::Settings;
 use shards::Db;
 use shards::change_index::{Definitions, ReadThrough};
-use shards::read_through::Miss;
+use shards::read_through::{Miss, Unsent};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use telemetry::prometheus::{Scrape, catalog as metrics};
@@ -119,6 +119,7 @@ impl Queue {
 struct Queued {
     queued_ms: u64,
     offer_ms: u64,
+    unsent: Unsent,
 }
 
 impl Queues {
@@ -141,6 +142,7 @@ impl Queues {
         let queued = Queued {
             queued_ms: now_ms,
             offer_ms: now_ms,
+            unsent: miss.unsent.clone(),
         };
         queue.misses.insert((miss.id, miss.key.clone()), queued);
         Some(std::mem::take(&mut queue.waiting))
@@ -175,6 +177,7 @@ impl Queues {
                 sink,
                 id: *id,
                 key: key.clone(),
+                unsent: queued.unsent.clone(),
             });
         }
         if batch.is_empty() {

@@ -16,6 +16,7 @@ use crate::change_index::{Definitions, KEY_BYTES_MAX, ReadThrough, Sink};
 use crate::key::{Db, PartitionId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
+use std::sync::Arc;
 
 /// The memory of one sink's loads on a shard.
 const LOADS_BYTES_MAX: usize = 16 << 20;
@@ -71,6 +72,17 @@ pub struct Miss {
     /// The load's ID.
     pub id: u64,
     pub key: Box<[u8]>,
+    pub unsent: Unsent,
+}
+
+/// What the sink has yet to do to a key's row. The connector applies it to its answer, because a
+/// load cannot wait for the sink: its next page may need a commit that waits for this load.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Unsent {
+    /// Whether a flush or swap comes last, which deletes the row under `--delete-on-flush`.
+    pub is_flushed: bool,
+    /// The row's next state, as an entry of `SINK READ`.
+    pub entry: Option<Arc<[u8]>>,
 }
 
 /// A shard's read-through sinks.
@@ -108,8 +120,6 @@ struct Load {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum LoadState {
-    /// The row is outdated until the sink has caught up with a flush or an erasure.
-    Delayed,
     Requested(u64),
     /// Kept until the waiters have seen it.
     Failed(&'static [u8]),
@@ -172,37 +182,37 @@ impl Sources {
 
 // Loads.
 impl Sources {
-    /// Starts or continues the load of a key that has a sink.
-    pub(crate) fn load(&mut self, db: Db, key: &[u8], is_row_current: bool, now: u64) -> Presence {
-        let next_id = (self.last_id + 1).max(now * IDS_PER_MS);
+    /// `None` unless the key has a load.
+    pub(crate) fn load_of(&self, db: Db, key: &[u8]) -> Option<Presence> {
+        Some(match self.source(db, key)?.loads.get(key)?.state {
+            LoadState::Requested(_) => Presence::Loading,
+            LoadState::Failed(error) => Presence::Failed(error),
+        })
+    }
+
+    /// The key has a sink, and no load.
+    pub(crate) fn start_load(&mut self, db: Db, key: &[u8], unsent: Unsent, now: u64) -> Presence {
+        let id = (self.last_id + 1).max(now * IDS_PER_MS);
         let source = self.source_mut(db, key).expect("the key has a sink");
-        if !source.loads.contains_key(key) {
-            if source.loads_bytes >= LOADS_BYTES_MAX {
-                return Presence::Failed(TOO_MANY_LOADS);
-            }
-            source.loads_bytes += bytes_of(key);
-            let load = Load {
-                state: LoadState::Delayed,
-                deadline_ms: now + source.settings.timeout_ms,
-            };
-            source.loads.insert(key.into(), load);
+        if source.loads_bytes >= LOADS_BYTES_MAX {
+            return Presence::Failed(TOO_MANY_LOADS);
         }
-        let load = source.loads.get_mut(key).expect("inserted above");
-        match load.state {
-            LoadState::Failed(error) => return Presence::Failed(error),
-            LoadState::Delayed if is_row_current => {
-                load.state = LoadState::Requested(next_id);
-                let sink = source.sink.id;
-                self.last_id = next_id;
-                self.misses.push(Miss {
-                    db,
-                    sink,
-                    id: next_id,
-                    key: key.into(),
-                });
-            }
-            LoadState::Delayed | LoadState::Requested(_) => {}
-        }
+        source.loads_bytes += bytes_of(key);
+        let load = Load {
+            state: LoadState::Requested(id),
+            deadline_ms: now + source.settings.timeout_ms,
+        };
+        let earlier = source.loads.insert(key.into(), load);
+        assert!(earlier.is_none(), "a key has one load");
+        let sink = source.sink.id;
+        self.last_id = id;
+        self.misses.push(Miss {
+            db,
+            sink,
+            id,
+            key: key.into(),
+            unsent,
+        });
         Presence::Loading
     }
 

@@ -59,6 +59,7 @@ pub(crate) fn run(options: &SinkOptions) -> Result<()> {
             location: location.clone(),
             table: options.endpoints.table.clone(),
             prefix: options.prefix.clone(),
+            deletes_on_flush: options.delete_on_flush,
         })
     });
     retry(
@@ -287,7 +288,7 @@ impl Session<'_> {
                 page.flushed.clear();
             }
             if starts_copy && self.options.read_through {
-                // The check's `SCAN` could wait behind a load, which waits for this page.
+                // The check's `SCAN` could wait behind a load, and loads start after this page.
                 self.gaps.is_check_due = true;
             } else if starts_copy {
                 self.gaps.check_long_keys(self.cluster, self.table.prefix)?;

@@ -85,7 +85,7 @@ impl Page {
 }
 
 impl Row {
-    fn parse(state: &[Reply], reads_through: bool) -> Result<Row> {
+    pub(super) fn parse(state: &[Reply], reads_through: bool) -> Result<Row> {
         let [kind, expires_at, is_dump, reply, extras @ ..] = state else {
             return Err(malformed());
         };

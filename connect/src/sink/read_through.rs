@@ -6,6 +6,7 @@
 
 use super::database::{Cell, Location};
 use super::describe_key;
+use super::page::Row;
 use super::row::StoredRow;
 use super::table::Table;
 use crate::corewheel::cluster::Cluster;
@@ -26,6 +27,7 @@ pub(super) struct Source {
     pub(super) location: Arc<Location>,
     pub(super) table: String,
     pub(super) prefix: String,
+    pub(super) deletes_on_flush: bool,
 }
 
 /// The flags that stop the threads, by their leader.
@@ -117,50 +119,80 @@ impl Loader {
         table: &mut Table<'_>,
         leader: &mut Connection,
     ) -> Result<()> {
-        let keys: Vec<&[u8]> = misses.keys().copied().collect();
         let mut fill = Fill::new(&self.sink);
+        let is_deleted = |miss: &Miss<'_>| miss.is_flushed && self.source.deletes_on_flush;
+        // The table is about to change for these keys.
+        let unsent = misses.extract_if(.., |_, miss| is_deleted(miss) || miss.entry.is_some());
+        for (key, miss) in unsent {
+            match miss.entry {
+                Some([_key, state @ ..]) if !state.is_empty() && !is_deleted(&miss) => {
+                    fill.push_state(miss.id, key, state);
+                }
+                _ => fill.push_absent(miss.id, key),
+            }
+            fill.send_if_full(leader)?;
+        }
+
+        let keys: Vec<&[u8]> = misses.keys().copied().collect();
         table.find(&keys, &mut |cells| {
             let key = cells[0].unwrap_or_default();
-            if let Some(id) = misses.remove(key) {
-                fill.push_row(id, key, cells);
+            if let Some(miss) = misses.remove(key) {
+                fill.push_row(miss.id, key, cells);
             }
-            if fill.bytes >= FILL_BYTES {
-                std::mem::replace(&mut fill, Fill::new(&self.sink)).send(leader)?;
-            }
-            Ok(())
+            fill.send_if_full(leader)
         })?;
         // Only a query that has ended without an error shows that a row is absent.
-        for (key, id) in misses {
-            fill.push([id, key, b"ABSENT", b"0", b"", b""]);
+        for (key, miss) in misses {
+            fill.push_absent(miss.id, key);
         }
         fill.send(leader)
     }
 }
 
-/// The ID of each key's load.
-type Misses<'a> = BTreeMap<&'a [u8], &'a [u8]>;
+/// By key.
+type Misses<'a> = BTreeMap<&'a [u8], Miss<'a>>;
+
+struct Miss<'a> {
+    id: &'a [u8],
+    /// Whether the sink has yet to get a flush, which follows `entry`.
+    is_flushed: bool,
+    /// The key's last entry, if the sink has yet to get that.
+    entry: Option<&'a [Reply]>,
+}
 
 /// A key's later load has replaced its earlier one.
 fn parse_misses(reply: &Reply) -> Result<Misses<'_>> {
-    match (reply, reply.items().as_chunks()) {
-        (Reply::Array(_), (pairs, [])) => {
-            let misses = pairs.iter().map(|[id, key]| (key.bytes(), id.bytes()));
-            Ok(misses.collect())
-        }
-        _ => Err(Error::Fatal("the reply to SINK MISSES is malformed".into())),
+    let malformed = || Error::Fatal("the reply to SINK MISSES is malformed".into());
+    let Reply::Array(items) = reply else {
+        return Err(malformed());
+    };
+    let mut misses = Misses::new();
+    for item in items {
+        let [id, key, is_flushed, entry] = item.items() else {
+            return Err(malformed());
+        };
+        let miss = Miss {
+            id: id.bytes(),
+            is_flushed: is_flushed.text() == "1",
+            entry: matches!(entry, Reply::Array(_)).then(|| entry.items()),
+        };
+        misses.insert(key.bytes(), miss);
     }
+    Ok(misses)
 }
 
 /// A `SINK FILL` request.
-struct Fill {
+struct Fill<'a> {
+    sink: &'a str,
     args: ArgList,
     /// The size of the rows.
     bytes: usize,
 }
 
-impl Fill {
-    fn new(sink: &str) -> Fill {
+impl<'a> Fill<'a> {
+    fn new(sink: &'a str) -> Fill<'a> {
         Fill {
+            sink,
             args: ArgList::of(&["SINK", "FILL", sink]),
             bytes: 0,
         }
@@ -173,11 +205,35 @@ impl Fill {
                 let expiry = expiry.as_bytes();
                 self.push([id, key, b"FOUND", expiry, &row.payload, &row.item_prefix]);
             }
-            Err(cause) => {
-                log!("cannot load {}: {cause}", describe_key(key));
-                self.push([id, key, b"INVALID", b"0", b"", b""]);
-            }
+            Err(cause) => self.push_invalid(id, key, &cause),
         }
+    }
+
+    /// Answers with the row that the sink will write for an entry.
+    fn push_state(&mut self, id: &[u8], key: &[u8], state: &[Reply]) {
+        let reads_through = true;
+        match Row::parse(state, reads_through) {
+            Ok(row) => {
+                let expires_at = row.expires_at.as_deref().map(str::as_bytes);
+                let cells = [
+                    Some(key),
+                    Some(row.kind.as_bytes()),
+                    Some(&row.value),
+                    expires_at,
+                ];
+                self.push_row(id, key, &cells);
+            }
+            Err(error) => self.push_invalid(id, key, &error.to_string()),
+        }
+    }
+
+    fn push_absent(&mut self, id: &[u8], key: &[u8]) {
+        self.push([id, key, b"ABSENT", b"0", b"", b""]);
+    }
+
+    fn push_invalid(&mut self, id: &[u8], key: &[u8], cause: &str) {
+        log!("cannot load {}: {cause}", describe_key(key));
+        self.push([id, key, b"INVALID", b"0", b"", b""]);
     }
 
     fn push(&mut self, row: [&[u8]; 6]) {
@@ -185,6 +241,13 @@ impl Fill {
             self.args.push(argument);
             self.bytes += argument.len();
         }
+    }
+
+    fn send_if_full(&mut self, leader: &mut Connection) -> Result<()> {
+        if self.bytes >= FILL_BYTES {
+            std::mem::replace(self, Fill::new(self.sink)).send(leader)?;
+        }
+        Ok(())
     }
 
     fn send(self, leader: &mut Connection) -> Result<()> {

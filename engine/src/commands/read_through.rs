@@ -10,7 +10,7 @@ use regions::edits;
 use shards::change_index::{ReadThrough, Sink};
 use shards::command::errors;
 use shards::number::parse_u64;
-use shards::read_through::Miss;
+use shards::read_through::{Miss, Unsent};
 use shards::stores::Access;
 use shards::wal::FeatureLevel;
 use shards::{Db, Slot};
@@ -102,7 +102,7 @@ fn parse_settings(timeout: &[u8], absent: &[u8]) -> Result<ReadThrough, String> 
     })
 }
 
-/// `SINK MISSES name`: replies with a load's ID and its key, for each.
+/// `SINK MISSES name`: replies with each load's ID, its key and the two fields of [`Unsent`].
 pub(super) fn misses<K: Kernel>(
     ctx: &mut CommandContext<'_, K>,
     db: Db,
@@ -119,10 +119,16 @@ pub(super) fn misses<K: Kernel>(
                 Some(CoreResponse::Misses(misses)) => misses,
                 _ => Vec::new(),
             };
-            reply.array(2 * misses.len());
+            reply.array(misses.len());
             for miss in misses {
+                reply.array(4);
                 reply.integer(miss.id as i64);
                 reply.bulk(&miss.key);
+                reply.integer(miss.unsent.is_flushed.into());
+                match &miss.unsent.entry {
+                    Some(entry) => reply.raw(entry),
+                    None => reply.null(),
+                }
             }
         }),
     );
@@ -181,6 +187,7 @@ fn parse_fill(db: Db, sink: &Sink, row: &[&[u8]; ROW_ARGUMENTS]) -> Option<Fill>
         sink: sink.id,
         id: parse_u64(id)?,
         key: key.into(),
+        unsent: Unsent::default(),
     };
     Some(Fill { miss, row })
 }

@@ -23,7 +23,6 @@ impl<K: Kernel> Core<K> {
             CoreQuery::ReadSink { db, cursor } => {
                 let response = self.with_regions(|regions| read_sink(regions, *db, cursor));
                 self.executor.depend_on_all();
-                self.on_sink_read();
                 return response;
             }
             CoreQuery::EraseStores(step) => return self.erase_stores(step),

@@ -23,7 +23,7 @@ impl<K: Kernel> Core<K> {
     /// Runs `task` now, or after the data, the locks and the earlier waiters that it must wait for.
     pub(crate) fn schedule(&mut self, task: ShardTask) {
         if self.loads.has_sinks {
-            // A load may be waiting for its sink to catch up, so the sink must not wait for it.
+            // A load may need the memory of unsent keys, and its connector starts with a page.
             if let ShardTask::Query(.., query) = &task
                 && matches!(**query, CoreQuery::ReadSink { .. })
             {

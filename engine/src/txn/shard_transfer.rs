@@ -248,14 +248,6 @@ impl ShardTransfer {
         self.queries.push((from, handle, query));
     }
 
-    /// Removes the deferred parts of `SINK READ`, and returns where their responses go.
-    pub(crate) fn take_sink_reads(&mut self) -> Vec<(CoreId, ReplyHandle)> {
-        let is_sink_read =
-            |(.., query): &mut (_, _, _)| matches!(query, CoreQuery::ReadSink { .. });
-        let reads = self.queries.extract_if(.., is_sink_read);
-        reads.map(|(from, handle, _)| (from, handle)).collect()
-    }
-
     /// Records that an iteration skipped its shard work.
     pub(crate) fn mark_behind(&mut self) {
         self.is_behind = true;

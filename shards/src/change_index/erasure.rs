@@ -1,5 +1,5 @@
-//! What a [read-through](crate::read_through) sink needs of the index: whether its rows are
-//! current, and the erasure of rows whose keys are not in memory.
+//! What a [read-through](crate::read_through) sink needs of the index: what is still to
+//! happen to a row, and the erasure of rows whose keys are not in memory.
 //!
 //! An erasure has a sequence, like a change. The sink gets it after all that precedes it, and at
 //! the start of a page, because a connector applies a page's erasures before its entries.
@@ -7,6 +7,8 @@
 use super::codec::{put_numbers, take_numbers};
 use super::rows::{ERASURE, number_of, row_key};
 use super::{Partition, Sink};
+use crate::read_through::Unsent;
+use wire::{Proto, Reply};
 
 /// The erasures that a sink may have yet to acknowledge.
 const ERASURES_MAX: usize = 256;
@@ -19,14 +21,31 @@ pub(super) struct Erasure<'a> {
 }
 
 impl Partition<'_> {
-    /// Whether the sink's table has the state of a key that is neither in memory nor changed.
-    pub(crate) fn is_row_current(&self, sink: &Sink, key: &[u8]) -> bool {
+    /// For a key that is neither in memory nor changed.
+    pub(crate) fn unsent_for(&self, sink: &Sink, key: &[u8]) -> Unsent {
         let acknowledged = self.progress(sink.id).acknowledged.sequence;
-        acknowledged >= self.flushed_at()
-            && !self.saved_after(acknowledged).any(|each| each.is_for(sink))
-            && !self
-                .erasures_after(sink, acknowledged)
-                .any(|erasure| key.starts_with(erasure.prefix))
+        let erasures = self.erasures_after(sink, acknowledged);
+        let erasure = erasures
+            .filter(|erasure| key.starts_with(erasure.prefix))
+            .last();
+        let erased_at = erasure.map(|erasure| erasure.sequence);
+        let saved = self
+            .saved_after(erased_at.unwrap_or(acknowledged))
+            .filter(|saved| saved.key == key && saved.is_for(sink))
+            .last();
+
+        let mut entry = Vec::new();
+        if let Some(saved) = saved {
+            self.write_saved(&saved, &mut entry);
+        } else if erased_at.is_some() {
+            let mut deletion = Reply::new(&mut entry, Proto::Resp2);
+            deletion.array(1);
+            deletion.bulk(key);
+        }
+        Unsent {
+            is_flushed: acknowledged < self.flushed_at(),
+            entry: (!entry.is_empty()).then(|| entry.into()),
+        }
     }
 
     /// Whether the sink may lack a key that is in memory, although it has no change.

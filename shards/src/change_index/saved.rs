@@ -20,7 +20,7 @@ pub(super) struct Saved<'a> {
     /// The version of the definition at the time.
     version: u64,
     entry_bytes: usize,
-    key: &'a [u8],
+    pub(super) key: &'a [u8],
 }
 
 impl Saved<'_> {

@@ -28,7 +28,8 @@ fn sources() -> Box<Sources> {
 }
 
 fn request(sources: &mut Sources, key: &[u8], now: u64) -> Miss {
-    assert_eq!(sources.load(DB, key, true, now), Presence::Loading);
+    let presence = sources.start_load(DB, key, Unsent::default(), now);
+    assert_eq!(presence, Presence::Loading);
     sources.take_misses().pop().unwrap()
 }
 
@@ -58,7 +59,7 @@ fn a_key_has_one_source() {
 fn a_row_that_was_read_before_a_write_is_outdated() {
     let mut sources = sources();
     let first = request(&mut sources, b"k", 1);
-    assert_eq!(sources.load(DB, b"k", true, 1), Presence::Loading);
+    assert_eq!(sources.load_of(DB, b"k"), Some(Presence::Loading));
     assert!(sources.take_misses().is_empty() && sources.is_requested(&first));
     sources.forget(DB, b"k");
     let second = request(&mut sources, b"k", 1);
@@ -66,15 +67,12 @@ fn a_row_that_was_read_before_a_write_is_outdated() {
 }
 
 #[test]
-fn a_delayed_load_times_out_and_then_starts_over() {
+fn a_load_times_out_and_then_starts_over() {
     let mut sources = sources();
-    assert_eq!(sources.load(DB, b"k", false, 1), Presence::Loading);
-    assert!(sources.take_misses().is_empty() && sources.expire(3000).is_empty());
+    request(&mut sources, b"k", 1);
+    assert!(sources.expire(3000).is_empty());
     assert_eq!(sources.expire(3001).len(), 1);
-    assert_eq!(
-        sources.load(DB, b"k", true, 3001),
-        Presence::Failed(TIMED_OUT)
-    );
+    assert_eq!(sources.load_of(DB, b"k"), Some(Presence::Failed(TIMED_OUT)));
     sources.end_retry();
     request(&mut sources, b"k", 3001);
 }

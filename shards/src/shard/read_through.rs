@@ -149,16 +149,20 @@ impl Shard {
             return Presence::Failed(NOT_LEADING);
         }
         let sink = sources.sink_of(db, name).expect("checked above").clone();
+        let load = sources.load_of(db, name);
         // Such a key is never evicted, so it was deleted or has expired.
         if self.is_needed_by_change_index(db, name, now) {
             return Presence::Known;
         }
+        if let Some(presence) = load {
+            return presence;
+        }
         let id = self.key(name).partition();
-        let is_row_current = self.with_index(db, id, now, |partition, _| {
-            partition.is_row_current(&sink, name)
+        let unsent = self.with_index(db, id, now, |partition, _| {
+            partition.unsent_for(&sink, name)
         });
         let sources = self.sources.as_mut().expect("checked above");
-        sources.load(db, name, is_row_current, now)
+        sources.start_load(db, name, unsent, now)
     }
 
     /// Keeps a known key known, until [`Shard::unpin_keys`].

@@ -155,12 +155,6 @@ impl<K: Kernel> Core<K> {
         if !self.loads.has_sinks {
             return;
         }
-        // The transaction that has this shard may be waiting on another, for a load that waits
-        // until its sink has caught up. An empty page lets the sink go on without this shard.
-        for (from, handle) in self.transfer.take_sink_reads() {
-            let page = CoreResponse::SinkPage(Box::default());
-            self.send_response(from, handle, Box::new(page), Lsn(0));
-        }
         if self.executor.holds.waiters() == 0 {
             // No retry will release what the loads of scripts have left.
             self.executor.shard.begin_load_retry();
@@ -171,13 +165,6 @@ impl<K: Kernel> Core<K> {
         }
         self.pass_on_misses();
         self.executor.holds.request_retry();
-    }
-
-    /// Call when a sink has acknowledged changes, which may have delayed loads.
-    pub(crate) fn on_sink_read(&mut self) {
-        if self.executor.shard.reads_through() {
-            self.executor.holds.request_retry();
-        }
     }
 
     /// Orders the read-through sinks to delete their rows under a prefix. Returns whether all of
