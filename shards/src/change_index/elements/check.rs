@@ -10,7 +10,7 @@
 //! | --- | --- |
 //! | `Busy` | `Quiet` |
 //! | `Quiet` | `Digest` |
-//! | `Digest` | Nothing if its own is equal. Otherwise a snapshot or a request, and a new check follows |
+//! | `Digest` | If its own differs, a snapshot or a request. A new check follows that |
 //!
 //! A region with a row that the neighbor has not acknowledged sends `Busy` instead.
 
