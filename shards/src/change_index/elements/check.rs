@@ -4,7 +4,7 @@
 //! regions with different values and no row to send. A region therefore starts an exchange of
 //! [`Check`]s when it gets a snapshot, or merges a whole write with parts of its own. Two neighbors
 //! must have the same value once each has seen all the other's rows of the key. A digest costs as
-//! much as the value is large, so it is computed only after both say so.
+//! much as the value is large, so it is computed only once that is true.
 //!
 //! | Received | The receiver sends |
 //! | --- | --- |

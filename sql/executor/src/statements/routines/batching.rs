@@ -2,7 +2,7 @@
 //! short statements.
 //!
 //! Inserts are queued and then run together, and point reads [read
-//! ahead](sql_storage::Transaction::read_ahead). The routine must not be able to tell, so anything
+//! ahead](sql_storage::Transaction::read_ahead). The routine must not notice that, so anything
 //! with an effect first *settles* the batch: the queued inserts run, and later reads get a new
 //! snapshot. An insert's error comes late, which only an exception handler could see, in the
 //! routine's variables. Nothing is batched under one.
