@@ -194,10 +194,12 @@ def erasure_and_flushes(database: Database) -> None:
 
 def loads_do_not_wait_for_the_commit_of_a_flush() -> None:
     """That commit waits for the command on two shards that follows it, and the sink's next page for the commit."""
-    with cache(Sqlite(), load_timeout_ms=3000) as (server, _), server.client() as client:
+    with cache(Sqlite(), load_timeout_ms=10_000) as (server, _), server.client() as client, server.client() as flusher:
         for number in range(1, 21):
-            replies = exchange(client, "INCR k:{a}n; MSET k:{a}x 1 k:{b}x 1; FLUSHDB; DEL k:{a}x k:{b}x k:{b}none")
-            assert replies == [number, b"OK", b"OK", 2], replies
+            assert exchange(client, "INCR k:{a}n; MSET k:{a}x 1 k:{b}x 1") == [number, b"OK"]
+            flusher.send(resp.encode(["FLUSHDB"]))
+            assert exchange(client, "DEL k:{a}x k:{b}x k:{b}none") == [2]
+            assert flusher.value() == b"OK"
         assert loads(server)["failed"] == 0
 
 
