@@ -11,7 +11,7 @@ use sql_planner::side_effects::SideEffects;
 use sql_syntax::ast::{self, Node};
 use sql_types::internal::{Error, Function, Result, Type, TypeArena};
 
-use super::dml::{Handoff, Insert, Merge, Modify, copied_columns, must_interleave};
+use super::dml::{Handoff, Insert, Merge, Modify, Queueable, copied_columns, must_interleave};
 use super::outcome::{Outcome, Tag};
 use crate::catalog::Catalog;
 use crate::evaluation::explain::{Estimate, PlanNode, Stage};
@@ -45,8 +45,7 @@ pub(crate) struct Plan {
     pub(crate) is_constant: bool,
     /// Set if it can [make assumptions](super::assuming).
     pub(super) assuming: Option<Backoff>,
-    /// Set for an insert that a routine's loop may run later: the number of its rows.
-    pub(super) queued_rows: Option<usize>,
+    pub(super) queueable: Option<Queueable>,
     /// For `CALL`, the procedure and the positions of its output arguments. Running the plan only
     /// computes its input.
     pub(crate) call: Option<(Function, Vec<usize>)>,
@@ -179,8 +178,8 @@ impl Plan {
             indexes.any(|index| index.predicate.is_some() || index.columns().is_none());
         let is_short = has_plain_input && call.is_none() && operation.is_short();
         let can_assume = matches!(&operation, Operation::Insert(insert) if insert.can_assume());
-        let queued_rows = match &operation {
-            Operation::Insert(insert) if is_short && can_assume => insert.queued_rows(),
+        let queueable = match &operation {
+            Operation::Insert(insert) if is_short && can_assume => insert.queueable(),
             _ => None,
         };
         let is_constant = has_only_plain_constants(statement)
@@ -202,7 +201,7 @@ impl Plan {
             is_short,
             is_constant,
             assuming: (is_short && can_assume).then(Backoff::default),
-            queued_rows,
+            queueable,
             is_self_contained: ctes.is_empty()
                 && matches!(
                     &operation,

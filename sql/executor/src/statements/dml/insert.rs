@@ -11,7 +11,7 @@ use sql_types::internal::{Datum, Result, Volatility};
 use super::upsert::{Upsert, arbiters};
 use super::{Handoff, Returning, Target, assigned_columns, default_values};
 use crate::catalog::Catalog;
-use crate::catalog::rules::{Rules, uses_sequence};
+use crate::catalog::rules::{ColumnDefault, Rules, uses_sequence};
 use crate::evaluation::explain::Stage;
 use crate::evaluation::query::QueryPlan;
 use crate::evaluation::query::scan::BATCH_ROWS;
@@ -33,6 +33,14 @@ pub(crate) struct Insert {
     returning: Vec<Expr>,
     /// One if an expression could observe the order in which rows are computed and written.
     batch_rows: usize,
+}
+
+/// An insert that a routine's loop may run later.
+#[derive(Clone, Copy)]
+pub(crate) struct Queueable {
+    pub(crate) rows: usize,
+    /// The most keys and sequence values that it makes assumptions about.
+    pub(crate) assumptions: usize,
 }
 
 enum Source {
@@ -126,9 +134,8 @@ impl Insert {
             && Place::of_storage(self.rules.table.storage) == Place::HOME
     }
 
-    /// The number of rows of a short insert that returns nothing, and has the same effect if it
-    /// runs later.
-    pub(crate) fn queued_rows(&self) -> Option<usize> {
+    /// For a short insert that returns nothing, and has the same effect if it runs later.
+    pub(crate) fn queueable(&self) -> Option<Queueable> {
         let Source::Values(rows) = &self.source else {
             return None;
         };
@@ -140,10 +147,24 @@ impl Insert {
             )
         };
         let values = rows.iter().flatten().flatten();
-        let mut nodes = values
-            .chain(self.rules.expressions())
-            .flat_map(Expr::descendants);
-        (self.returning.is_empty() && !nodes.any(is_timed)).then_some(rows.len())
+        let exprs = Vec::from_iter(values.chain(self.rules.expressions()));
+        let mut nodes = exprs.iter().copied().flat_map(Expr::descendants);
+        if !self.returning.is_empty() || nodes.any(is_timed) {
+            return None;
+        }
+        let rules = &self.rules;
+        let unique_indexes = rules.indexes.iter().filter(|own| own.definition.unique);
+        let defaults = rules.defaults.iter().flatten();
+        let sequences = defaults.filter(|own| matches!(own, ColumnDefault::Sequence(_)));
+        let sequence_calls = exprs.iter().filter(|expr| uses_sequence(expr));
+        let per_row = unique_indexes.count()
+            + rules.outgoing.len()
+            + sequences.count()
+            + sequence_calls.count();
+        Some(Queueable {
+            rows: rows.len(),
+            assumptions: rows.len() * per_row,
+        })
     }
 
     /// For `EXPLAIN`: the table, and the query that supplies the rows.

@@ -30,7 +30,7 @@ pub use self::copy::CopyIn;
 pub(crate) use self::copy::copied_columns;
 pub(crate) use self::deferred::{verify_deferred, verify_rows};
 pub(crate) use self::handoff::Handoff;
-pub(crate) use self::insert::Insert;
+pub(crate) use self::insert::{Insert, Queueable};
 pub(crate) use self::interleaving::must_interleave;
 pub(crate) use self::merge::Merge;
 pub(crate) use self::modify::Modify;

@@ -20,8 +20,8 @@ use crate::evaluation::restart::{RestartPoint, asks_for_restart, restart};
 use crate::foundation::backoff::Backoff;
 use crate::statements::plan::Plan;
 
-/// Each row takes a few steps of the one program that confirms them all.
-const QUEUED_ROWS_MAX: usize = 32;
+/// One program confirms them all. The last insert may exceed this, within the program's limit.
+const ASSUMPTIONS_MAX: usize = 128;
 const QUEUED_BYTES_MAX: usize = 256 << 10;
 
 /// The state of the innermost loop, while its own steps run.
@@ -31,7 +31,7 @@ pub(super) struct Batch {
     /// tables, so no new trigger or default can change what they report.
     checked_plans: Vec<Arc<CachedPlan>>,
     queue: Vec<QueuedInsert>,
-    queued_rows: usize,
+    assumptions: usize,
     queued_bytes: usize,
     has_read: bool,
     attempts: Backoff,
@@ -100,7 +100,7 @@ impl Interpreter<'_> {
             let _reading_ahead = context.transaction().read_ahead();
             return self.run_statement(sql, None, consumer, Shortcut::Allowed);
         }
-        let Some(rows) = cached.plan.queued_rows else {
+        let Some(queueable) = cached.plan.queueable else {
             return self.run_sql_statement(sql, None, consumer);
         };
         self.forget_reads();
@@ -119,17 +119,18 @@ impl Interpreter<'_> {
             cached,
         };
         let batch = self.batch_mut();
-        batch.queued_rows += rows;
+        // One that assumes nothing still takes memory.
+        batch.assumptions += queueable.assumptions.max(1);
         batch.queued_bytes += insert
             .parameters
             .iter()
             .map(Datum::memory_size)
             .sum::<usize>();
         batch.queue.push(insert);
-        if batch.queued_rows >= QUEUED_ROWS_MAX || batch.queued_bytes >= QUEUED_BYTES_MAX {
+        if batch.assumptions >= ASSUMPTIONS_MAX || batch.queued_bytes >= QUEUED_BYTES_MAX {
             self.run_queue()?;
         }
-        Ok(Executed::of_count(rows as u64))
+        Ok(Executed::of_count(queueable.rows as u64))
     }
 
     fn batch_mut(&mut self) -> &mut Batch {
@@ -148,7 +149,7 @@ impl Interpreter<'_> {
             return Ok(());
         };
         let queue = take(&mut batch.queue);
-        batch.queued_rows = 0;
+        batch.assumptions = 0;
         batch.queued_bytes = 0;
         let mut shortcut = Shortcut::Allowed;
         if queue.len() > 1 && batch.attempts.attempt() {
@@ -196,6 +197,8 @@ impl Interpreter<'_> {
                 plan.run_assuming(&own).await?;
                 session.variables().writing.truncate(outer_writes);
             }
+            // All have run before, so the transaction has guarded the tables of the others too.
+            queue[0].cached.plan.trust_catalog_after_insert(&context);
             assuming.confirm().await
         });
         session.variables().writing.truncate(outer_writes);
