@@ -379,24 +379,47 @@ class ActiveActive(unittest.TestCase):
         self.assertIn("unlink all regions first", self.tool(eu, "link", us.live()[0].peer_address, "--strategy", "values", code=1).stderr)
 
     def test_a_new_link_does_not_overtake_the_increments_of_an_interrupted_one(self):
-        eu, us, asia = (self.region(name) for name in ("eu", "us", "asia"))
+        chain = eu, us, asia, africa = [self.region(name) for name in ("eu", "us", "asia", "africa")]
+        self.link(eu, us)
+        self.link(asia, africa)
+        middle = self.relays(us) + self.relays(asia)
+        self.tool(us, "link", middle[1].address)
+        self.tool(asia, "link", middle[0].address)
+        eu.call("HINCRBY", "hash", "n", 1)
+        converge(*chain)
+        for relay in middle:
+            relay.is_open.clear()
+        for cluster, amount in ((eu, 10), (africa, 100)):
+            cluster.call("HINCRBY", "hash", "n", amount)
+            wait_idle(cluster)
+
+        # Neither end has the interrupted link, and the command does not contact the other region.
+        for own, name, peer in ((eu, "africa", africa), (africa, "eu", eu)):
+            own.call("REGION", "LINK", name, peer.live()[0].peer_address)
+            own.call("HINCRBY", "hash", "n", 1000)
+        wait_for("the hold", lambda: "link from us to asia" in str(links(eu)) and "link from asia to us" in str(links(africa)))
+        for relay in middle:
+            relay.is_open.set()
+        converge(*chain)
+        self.assertEqual(asia.call("HGET", "hash", "n"), b"2111")
+
+    def test_the_neighbors_of_a_lost_region_link_without_losing_their_writes(self):
+        eu, us, asia, africa = (self.region(name) for name in ("eu", "us", "asia", "africa"))
         self.link(eu, us)
         self.link(us, asia)
         eu.call("HINCRBY", "hash", "n", 1)
         converge(eu, us, asia)
-        asia.live()[0].kill()
-        eu.call("HINCRBY", "hash", "n", 10)
-        wait_idle(eu)
         us.live()[0].kill()
-        eu.call("HINCRBY", "hash", "n", 100)
-        asia.first.nodes[0].start()
-        for own, peer in ((asia, eu), (eu, asia)):
-            wait_for("an interruption", lambda own=own: links(own)[0]["state"] == "down")
-            self.assertIn("region us is down", self.tool(own, "link", peer.live()[0].peer_address, code=1).stderr)
-        us.first.nodes[0].start()
-        wait_idle(eu, us, asia)
+        eu.call("HINCRBY", "hash", "n", 10)
+        asia.call("HINCRBY", "hash", "n", 100)
         self.link(eu, asia)
-        converge(eu, us, asia)
+        # A region without other links has nothing to overtake.
+        self.link(eu, africa)
+        wait_for("the new region", lambda: africa.call("HGET", "hash", "n") == b"11")
+        wait_for("the hold", lambda: "link from eu to us" in str(links(eu)))
+        for cluster in (eu, asia):
+            self.tool(cluster, "unlink", "us")
+        converge(eu, asia, africa)
         self.assertEqual(asia.call("HGET", "hash", "n"), b"111")
 
     def test_parts_merge_after_crashes_and_their_effects_replay(self):

@@ -8,6 +8,7 @@
 #![doc(hidden)]
 
 pub mod edits;
+mod paths;
 mod protocol;
 mod receiver;
 mod sender;
@@ -23,7 +24,7 @@ use futures_util::future::select;
 use persistence::records::cluster_map::View;
 use replication::{GroupId, Handle, Network};
 use shards::Db;
-use shards::change_index::Strategy;
+use shards::change_index::{Definition, Strategy};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,6 +39,9 @@ pub trait Node: Send + Sync + 'static {
 
     /// Whether a link or sink predates the last [fork](persistence::timeline).
     fn is_suspended(&self, db: Db, id: u64) -> bool;
+
+    /// A namespace's links, counters and sinks.
+    fn definition(&self, db: Db) -> Option<Arc<Definition>>;
 
     /// The strategy of a namespace that has links. Otherwise the newest that the feature level
     /// allows.

@@ -6,6 +6,7 @@
 //! A [`Request`] may go to another group, whose leader may run another release. So the layout of
 //! the requests and of their replies is fixed.
 
+use crate::paths::Search;
 use replication::{Bytes, Encoding, GroupId, Network};
 use rkyv::{Archive, Deserialize, Serialize};
 use shards::Db;
@@ -26,6 +27,8 @@ pub(crate) struct Hello {
     pub(crate) namespace: String,
     /// The sender's region and the ID of its link. `None` if it only asks for the [`Welcome`].
     pub(crate) link: Option<(String, u64)>,
+    /// Asks the receiver to continue this search, and to return it in the [`Welcome`].
+    pub(crate) search: Option<Search>,
 }
 
 /// The receiver's answer.
@@ -38,6 +41,7 @@ pub(crate) struct Welcome {
     pub(crate) addresses: Vec<String>,
     /// The name of its [strategy](crate::Node::strategy). Release 0.2.0 sends none.
     pub(crate) strategy: Option<String>,
+    pub(crate) search: Option<Search>,
 }
 
 /// A [`Peer`] in a request: the database, the ID of this region's link, and the epoch.
@@ -69,6 +73,9 @@ pub(crate) enum Request {
     FindServices { db: u16 },
     /// Expels a region from this core's partitions. Replies like `FindServices`, with `false`.
     Expel { peer: PeerIds },
+    /// Replies like `FindServices`, with whether the link has exchanged a page in this epoch or a
+    /// later one. From feature level 6.
+    HasJoined { peer: PeerIds },
 }
 
 /// One core's next pages for one link.

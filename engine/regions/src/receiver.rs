@@ -4,6 +4,7 @@
 //! owns its partition, and that leader's own sender acknowledges it once it is committed. After
 //! any error it closes the connection, and the other region resends from the last acknowledgement.
 
+use crate::paths;
 use crate::protocol::{
     ANY_PARTITION, Hello, Identity, PeerIds, Request, VERSION_MAX, Welcome, from_json, to_json,
 };
@@ -131,11 +132,18 @@ async fn identify(
         .iter()
         .map(|member| member.info.peer_address.clone())
         .collect();
+    let search = match hello.search.clone() {
+        Some(search) => {
+            Some(paths::continue_search(network, node, Db(db), &hello.namespace, search).await?)
+        }
+        None => None,
+    };
     let welcome = Welcome {
         region,
         link,
         addresses,
         strategy: Some(node.strategy(Db(db)).name().into()),
+        search,
     };
     Ok((db, welcome))
 }

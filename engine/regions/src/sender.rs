@@ -7,7 +7,7 @@ use crate::protocol::{
     ANY_PARTITION, Batch, Hello, Identity, Request, Welcome, from_json, to_json, version_of,
 };
 use crate::status::{LINK_SUSPENDED, Report, ReportId};
-use crate::{Node, race, within};
+use crate::{Node, paths, race, within};
 use replication::{MEMBERS_MAX, Network, RegionReader, RegionWriter};
 use serde_json::{Value, json};
 use shards::Db;
@@ -25,6 +25,8 @@ const BUSY_BATCH_INTERVAL_NS: u64 = 15_000_000;
 const BUSY_BATCH_BYTES: usize = 32 << 10;
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+/// A search visits the regions one after another.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(30);
 /// An expulsion is repeated for the groups and partitions that were unavailable.
 const EXPEL_INTERVAL: Duration = Duration::from_secs(5);
 const ERROR_BYTES_MAX: usize = 512;
@@ -175,8 +177,9 @@ impl Sender {
             version: version_of(self.strategy),
             namespace: self.namespace.clone(),
             link: Some((self.own_region.clone(), self.link.id)),
+            search: None,
         };
-        let (reader, writer, welcome) = handshake(network, address, hello).await?;
+        let (reader, writer, welcome) = handshake(network, address, &hello).await?;
         if welcome.region != self.link.region {
             return Err(format!("this node is in region {}", welcome.region));
         }
@@ -194,6 +197,9 @@ impl Sender {
                 printable(welcome.strategy().as_bytes()),
                 self.strategy.name()
             ));
+        }
+        if self.strategy == Strategy::Elements {
+            paths::check_start(network, node, self, epoch).await?;
         }
         let is_unverified = Cell::new(true);
         race(
@@ -288,8 +294,9 @@ pub async fn probe(
         version: version_of(Strategy::Values),
         namespace,
         link: None,
+        search: None,
     };
-    let (_, _, welcome) = handshake(network, address, hello)
+    let (_, _, welcome) = handshake(network, address, &hello)
         .await
         .map_err(|error| format!("{address}: {error}"))?;
     let request = Request::FindServices { db: db.0 };
@@ -306,14 +313,18 @@ pub async fn probe(
     }))
 }
 
-async fn handshake(
+pub(crate) async fn handshake(
     network: &Network,
     address: &str,
-    hello: Hello,
+    hello: &Hello,
 ) -> Result<(RegionReader, RegionWriter, Welcome), String> {
     let (mut reader, mut writer) = network.dial_region(address).await?;
-    writer.send(&to_json(&hello)).await?;
-    let message = within(network, ANSWER_TIMEOUT, reader.receive()).await?;
+    writer.send(&to_json(hello)).await?;
+    let timeout = match hello.search {
+        Some(_) => SEARCH_TIMEOUT,
+        None => ANSWER_TIMEOUT,
+    };
+    let message = within(network, timeout, reader.receive()).await?;
     let answer: Result<Welcome, String> = from_json(&message)?;
     let mut welcome = answer.map_err(|error| printable(error.as_bytes()))?;
     replication::check_region(&welcome.region)?;
@@ -328,6 +339,6 @@ async fn handshake(
 }
 
 /// Makes another region's text safe for this one's log and status.
-fn printable(text: &[u8]) -> String {
+pub(crate) fn printable(text: &[u8]) -> String {
     String::from_utf8_lossy(&text[..text.len().min(ERROR_BYTES_MAX)]).replace(char::is_control, " ")
 }

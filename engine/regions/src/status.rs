@@ -66,7 +66,7 @@ pub struct Reports(Mutex<BTreeMap<ReportId, Report>>);
 
 impl Report {
     /// `None` if no core reports on the link or sink.
-    fn sum(reports: &[(u64, Report)], consumer: u64) -> Option<Report> {
+    pub(crate) fn sum(reports: &[(u64, Report)], consumer: u64) -> Option<Report> {
         reports
             .iter()
             .filter(|(id, _)| *id == consumer)
@@ -110,9 +110,18 @@ impl Report {
         self.cause() == Some(NodeError::RolledBack)
     }
 
+    /// Whether either region has expelled the other.
+    pub(crate) fn is_expelled(&self) -> bool {
+        self.expelled.is_some() || self.cause() == Some(NodeError::Expelled)
+    }
+
+    /// Whether the link is connected, and has no older change to deliver.
+    pub(crate) fn delivers_within(&self, lag_ms: u64) -> bool {
+        self.error.is_none() && self.lag_ms <= lag_ms
+    }
+
     fn state(&self) -> &'static str {
-        // Either region may have expelled the other.
-        if self.expelled.is_some() || self.cause() == Some(NodeError::Expelled) {
+        if self.is_expelled() {
             "expelled"
         } else if self.is_rolled_back() {
             "suspended"

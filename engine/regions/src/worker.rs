@@ -244,6 +244,11 @@ impl Context<'_> {
                 let result = self.expel(to_peer(peer));
                 encoded(result.map(|()| (false, self.partitions.end)))
             }
+            Request::HasJoined { peer } => {
+                let shard = self.host.shard();
+                let has_joined = shard.has_joined(to_peer(peer), self.is_served, self.now_ms);
+                encoded(Ok((has_joined, self.partitions.end)))
+            }
             Request::Status { db } => encoded(Ok(self.node.reports().of(Db(db)))),
             Request::FindServices { db } => {
                 encoded(Ok((self.has_service_data(db), self.partitions.end)))

@@ -66,6 +66,11 @@ impl Partition<'_> {
         }
     }
 
+    /// Whether the link has sent or received a page, in `epoch` or a later one.
+    pub(crate) fn has_joined(&self, peer: Peer) -> bool {
+        self.progress(peer.link).epoch >= peer.epoch
+    }
+
     /// Expels the region of a link in its current epoch.
     pub(crate) fn expel_current(&mut self, link: u64) {
         self.expel(Peer {

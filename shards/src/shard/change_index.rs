@@ -126,6 +126,20 @@ impl Shard {
         })
     }
 
+    /// Whether a link has sent or received a page here, in the peer's epoch or a later one.
+    pub fn has_joined(
+        &mut self,
+        peer: Peer,
+        is_served: &dyn Fn(PartitionId) -> bool,
+        now: u64,
+    ) -> bool {
+        let mut served = partitions().filter(|id| is_served(*id));
+        self.change_index.check_link(peer).is_ok()
+            && served.any(|id| {
+                self.with_index(peer.db, id, now, |partition, _| partition.has_joined(peer))
+            })
+    }
+
     /// Expels a region that another partition has expelled, unless it has linked anew since.
     pub fn expel(
         &mut self,

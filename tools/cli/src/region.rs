@@ -13,7 +13,6 @@ use std::time::Duration;
 use wire::error::NodeError;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
-const FIRST_REPORT_WAIT: Duration = Duration::from_secs(2);
 
 const EXAMPLES: &str = "Examples:
   corewheel region link 10.2.0.1:7379 --namespace sessions --counter hits:
@@ -79,7 +78,7 @@ struct LinkOptions {
     #[arg(long, value_name = "SECONDS")]
     expel_after: Option<u64>,
     /// Link a namespace that has SQL tables, versioned keys, locks, jobs or state machines, which
-    /// become read-only; or add a link while another is down
+    /// become read-only
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -165,9 +164,6 @@ fn link(options: &LinkOptions) -> Result<u8, ToolError> {
             "{why}; link another namespace, or pass --force to make them read-only"
         )));
     }
-    if !options.force {
-        check_other_links(&mut server, &cell(&other["region"]))?;
-    }
     let strategy = choose_strategy(&mut server, options, &other)?;
     // First, so that no counter is exchanged as an ordinary key.
     for prefix in &options.counter {
@@ -206,37 +202,6 @@ fn link(options: &LinkOptions) -> Result<u8, ToolError> {
         );
     }
     Ok(0)
-}
-
-/// Refuses a new link that could overtake increments. A region accepts each origin's increments in
-/// order, so it would drop the earlier ones when the interrupted link delivers them.
-fn check_other_links(server: &mut FailoverLink, region: &str) -> Result<(), ToolError> {
-    if interrupted_link(server, region).is_some() {
-        // A link that was just made looks the same until its first report.
-        std::thread::sleep(FIRST_REPORT_WAIT);
-    }
-    let Some(neighbor) = interrupted_link(server, region) else {
-        return Ok(());
-    };
-    Err(ToolError::Refused(format!(
-        "the link to region {neighbor} is down, and increments that it has yet to pass on from \
-         region {region} would be lost; wait for it or unlink it, or pass --force if {region} is \
-         not connected to it"
-    )))
-}
-
-/// The region of a link that merges elements and is down, if the link to `region` would be new.
-fn interrupted_link(server: &mut FailoverLink, region: &str) -> Option<String> {
-    // The user may lack the permission to ask.
-    let report = ask_json(server, &["STATUS"]).ok()?;
-    let links = items(&report[0]["links"]);
-    let is_new = links.iter().all(|link| link["region"] != region);
-    if !is_new || report[0]["strategy"] != "elements" {
-        return None;
-    }
-    // A link that has not finished its copy is still being set up.
-    let is_interrupted = |link: &&Value| link["state"] == "down" && link["copying_partitions"] == 0;
-    Some(cell(&links.iter().find(is_interrupted)?["region"]))
 }
 
 /// `None` leaves the namespace's strategy as it is.

@@ -8,7 +8,7 @@ use persistence::records::cluster_map::View;
 use regions::status::Reports;
 use regions::{Context, Node};
 use replication::Handle;
-use shards::change_index::Strategy;
+use shards::change_index::{Definition, Strategy};
 use shards::wal::FeatureLevel;
 use shards::{Db, PartitionId};
 use std::sync::Arc;
@@ -66,6 +66,10 @@ impl Node for SharedState {
 
     fn is_suspended(&self, db: Db, id: u64) -> bool {
         self.catalog.get().fork().suspends(db, id)
+    }
+
+    fn definition(&self, db: Db) -> Option<Arc<Definition>> {
+        self.catalog.get().changes().get(&db).cloned()
     }
 
     fn strategy(&self, db: Db) -> Strategy {
