@@ -41,6 +41,28 @@ def exchange(client: resp.Client, line: str) -> list[Any]:
     return [resp.decode(reply)[0] for reply in client.pipeline_raw([command.split() for command in line.split(";")])]
 
 
+def assert_fenced(server: Server, cause: str) -> None:
+    """No kind of request may use the prefix `k:`, on one shard or on several. Other keys are not affected."""
+    others = [f"free:{index}" for index in range(8)]
+    wait_for("a write", lambda: call(server, "SET", others[0], "kept"))
+    requests: list[list[object]] = [
+        *([name, "k:balance"] for name in ("GET", "INCR", "DEL", "UNLINK", "TTL", "CACHE.GET")),
+        ["SET", "k:balance", 1],
+        ["BLPOP", "k:list", 0],
+        ["MGET", *others, "k:balance"],
+        ["MSET", *(word for key in [*others, "k:balance"] for word in (key, "lost"))],
+        ["DEL", *others, "k:balance"],
+        ["RENAME", others[0], "k:balance"],
+        ["EVAL", "return redis.call('GET', 'k:balance')", 0],
+    ]
+    for request in requests:
+        assert cause in error_of(server, *request), request
+    with server.client() as client:
+        replies = [client.call(*request) for request in (["MULTI"], ["DEL", others[0]], ["GET", "k:balance"], ["EXEC"])]
+        assert cause in str(replies[-1]), replies
+    assert call(server, "MGET", *others[:2]) == [b"kept", None]
+
+
 def error_of(server: Server, *command: object) -> str:
     with server.client() as client:
         reply = client.call(*command)

@@ -4,7 +4,7 @@ import json
 import signal
 from pathlib import Path
 
-from connect._read_through import ReadThrough, cache, error_of, http_get
+from connect._read_through import ReadThrough, assert_fenced, cache, error_of, http_get
 from connect._sink import Sqlite, connect, pipeline, rows, sinks
 from judge.connectors import call, corewheel
 from judge.polling import TIMEOUT_S, wait_for
@@ -42,8 +42,8 @@ def a_restore_continues_from_the_table() -> None:
     stored = rows(database)
     run_tool("restore", "--from", f"{root}/store", "--dir", f"{root}/data")
     with corewheel("--dir", f"{root}/data", *SMALL, durable=False) as server:
-        assert wait_for("the backup", lambda: call(server, "GET", "k:balance")) == b"100"
-        call(server, "SET", "other", "kept")
+        wait_for("the backup", lambda: call(server, "SET", "other", "kept"))
+        assert_fenced(server, "suspended")
         messages = [
             connect("sink", database, server, *SINK, "--once", status=1),
             connect("load", database, server, "--replace", status=1),
@@ -53,7 +53,7 @@ def a_restore_continues_from_the_table() -> None:
         ]
         for message in messages:
             assert ADVICE in message and "load --replace" not in message, message
-        assert call(server, "GET", "k:balance") == b"100"
+        assert call(server, "KEYS", "k:balance") == [b"k:balance"]
         connect("load", database, server, "--prefix=unrelated:")
 
         connect("sink", database, server, *RESET)
@@ -73,7 +73,7 @@ def discarded_keys_never_reach_the_table() -> None:
         sink.wait_equal(server)
         stored = rows(database)
         # This user's reset fails after it has deleted one of the keys.
-        call(server, "ACL", "SETUSER", "ops", "on", ">pw", "~*", "+@all", "-unlink", "(+unlink ~k:a)")
+        call(server, "ACL", "SETUSER", "ops", "on", ">pw", "~*", "+@all", "-sink|discard", "(+sink|discard ~k:a)")
         assert "NOPERM" in connect("sink", database, server, *RESET, "--user=ops", "-a", "pw", status=1)
         sink.wait_failure("reset of the sink is unfinished")
         assert "unfinished" in connect("sink", database, server, *SINK, "--once", status=1)

@@ -5,7 +5,7 @@ import signal
 import subprocess
 from pathlib import Path
 
-from connect._read_through import ReadThrough, cache, error_of
+from connect._read_through import ReadThrough, assert_fenced, cache, error_of
 from connect._sink import Sqlite, connect, pipeline, rows, sinks
 from judge import resp
 from judge.connectors import call, corewheel, crash
@@ -99,6 +99,34 @@ def a_lost_directory_overwrites_no_row() -> None:
         assert wait_for("the row", lambda: call(server, "INCR", "k:n")) == 1001
 
 
+def a_required_prefix_waits_for_its_sink() -> None:
+    database = Sqlite()
+    data = Path(database.folder.name) / "data"
+    flags = ["--dir", str(data), "--read-through-prefixes", "k: shop=cart:"]
+    with corewheel(*flags, durable=False) as server:
+        assert_fenced(server, "has no sink")
+        assert pipeline(server, [["SELECT", 1], ["SET", "k:n", 1]])[1] == b"OK"
+        call(server, "NAMESPACE", "CREATE", "shop")
+        with server.client() as client:
+            client.call("SELECT", "shop")
+            assert "has no sink" in str(client.call("GET", "cart:1"))
+        with ReadThrough(database, server) as sink:
+            wait_for("the sink", lambda: call(server, "SET", "k:n", 1000))
+            sink.wait_equal(server)
+            sink.process.send_signal(signal.SIGSTOP)
+            server.kill()
+            shutil.rmtree(data)
+            server.start()
+            assert_fenced(server, "has no sink")
+            sink.process.send_signal(signal.SIGCONT)
+            assert wait_for("the row", lambda: call(server, "INCR", "k:n")) == 1001
+        assert "pattern" in error_of(server, "CONFIG", "SET", "read-through-prefixes", "k:*")
+        call(server, "CONFIG", "SET", "read-through-prefixes", "k: late:")
+        assert "has no sink" in error_of(server, "GET", "late:1")
+        call(server, "CONFIG", "SET", "read-through-prefixes", "")
+        assert call(server, "GET", "late:1") is None
+
+
 def keys_never_look_absent_after_a_restore() -> None:
     def tool(*arguments: str) -> None:
         subprocess.run([COREWHEEL, *arguments], capture_output=True, check=True)
@@ -129,4 +157,5 @@ def keys_never_look_absent_after_a_restore() -> None:
 
 if __name__ == "__main__":
     refusals = [a_sink_needs_a_directory, a_sink_needs_a_log, replicas_are_refused_in_both_orders]
-    run_functions([*refusals, a_lost_directory_overwrites_no_row, keys_never_look_absent_after_a_restore])
+    losses = [a_lost_directory_overwrites_no_row, a_required_prefix_waits_for_its_sink, keys_never_look_absent_after_a_restore]
+    run_functions([*refusals, *losses])

@@ -92,6 +92,8 @@ struct ReadThroughStatus {
     prefix: String,
     /// `None` in a group without partitions, which has no misses and no connector.
     serves_loads: Option<bool>,
+    /// Whether `read-through-prefixes` covers it.
+    is_required: bool,
 }
 
 type ConnectorId = (Db, Kind, String);
@@ -135,7 +137,7 @@ impl Reports {
                 .map(|(_, report)| report.clone())
                 .unwrap_or_default();
             let is_late = silent_ms.is_none_or(|silent_ms| silent_ms > report.timeout_ms);
-            let read_through = read_through_status(catalog, &id, loads, now_ms);
+            let read_through = read_through_status(catalog, settings, &id, loads, now_ms);
             let fails_loads = read_through
                 .as_ref()
                 .is_some_and(|status| status.serves_loads == Some(false));
@@ -167,16 +169,18 @@ impl Reports {
 
 fn read_through_status(
     catalog: &Catalog,
+    settings: &Settings,
     (db, kind, name): &ConnectorId,
     loads: Option<&Queues>,
     now_ms: u64,
 ) -> Option<ReadThroughStatus> {
     let sink = catalog.sink(*db, name.as_bytes());
     let sink = sink.filter(|_| *kind == Kind::Sink)?;
-    let settings = sink.read_through?;
+    let timing = sink.read_through?;
     Some(ReadThroughStatus {
         prefix: String::from_utf8_lossy(&sink.prefix).into(),
-        serves_loads: loads.map(|loads| loads.is_served((*db, sink.id), settings, now_ms)),
+        serves_loads: loads.map(|loads| loads.is_served((*db, sink.id), timing, now_ms)),
+        is_required: persistence::records::read_through::is_required(*db, sink, settings),
     })
 }
 

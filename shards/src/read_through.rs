@@ -38,6 +38,37 @@ pub(crate) const NOT_LEADING: &[u8] =
 const TOO_MANY_LOADS: &[u8] =
     b"-TRYAGAIN the key is not in memory, and too many others are being loaded\r\n";
 
+/// A prefix whose keys no command may use, because neither they nor their absence can be trusted.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Fence {
+    pub db: Db,
+    pub prefix: Vec<u8>,
+    pub cause: FenceCause,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FenceCause {
+    /// The settings require a sink that the data lacks.
+    NoSink,
+    /// The table may be newer than the keys.
+    Suspended,
+}
+
+impl FenceCause {
+    fn error(self) -> &'static [u8] {
+        match self {
+            FenceCause::NoSink => {
+                b"-TRYAGAIN the key is under read-through-prefixes, and has no sink yet; start its \
+                connector\r\n"
+            }
+            FenceCause::Suspended => {
+                b"-TRYAGAIN the key's sink is suspended, and its table may be newer; see \
+                `corewheel region status`\r\n"
+            }
+        }
+    }
+}
+
 /// Whether a command can use its keys. The later variants take precedence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Presence {
@@ -89,6 +120,7 @@ pub struct Unsent {
 #[derive(Default)]
 pub(crate) struct Sources {
     sources: Vec<Source>,
+    fences: Vec<Fence>,
     is_leading: bool,
     /// The shard's own. A cross-shard command also names the keys of others.
     partitions: Range<u16>,
@@ -127,11 +159,12 @@ enum LoadState {
 
 // Definitions.
 impl Sources {
-    /// `None` if no sink reads through. Loads and absences start over, since a partition may have
-    /// had another leader meanwhile.
+    /// `None` without a read-through sink or a fence. Loads and absences start over, since a
+    /// partition may have had another leader meanwhile.
     pub(crate) fn define(
         previous: Option<Box<Sources>>,
         definitions: &Definitions,
+        fences: Vec<Fence>,
         is_leading: bool,
         partitions: Range<u16>,
     ) -> Option<Box<Sources>> {
@@ -142,13 +175,24 @@ impl Sources {
             next.sources
                 .extend(sinks.filter_map(|sink| Source::new(*db, sink)));
         }
+        next.fences = fences;
         next.is_leading = is_leading;
         next.partitions = partitions;
         next.misses.clear();
         // These have been promised their keys.
         next.pins
             .retain(|(holder, _), _| matches!(holder, Holder::Lock(..) | Holder::Transaction));
-        (!next.sources.is_empty()).then_some(next)
+        (!next.sources.is_empty() || !next.fences.is_empty()).then_some(next)
+    }
+
+    pub(crate) fn fences(&self) -> &[Fence] {
+        &self.fences
+    }
+
+    /// The error reply for a key under a fence.
+    pub(crate) fn fence_error(&self, db: Db, key: &[u8]) -> Option<&'static [u8]> {
+        let is_covering = |fence: &&Fence| fence.db == db && key.starts_with(&fence.prefix);
+        Some(self.fences.iter().find(is_covering)?.cause.error())
     }
 
     pub(crate) fn is_leading(&self) -> bool {

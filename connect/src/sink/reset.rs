@@ -48,8 +48,8 @@ pub(super) fn run(
     Ok(())
 }
 
-/// Ends with no key in memory and an empty backlog. A deleted key is absent until the reset, so an
-/// `INCR` in between starts from zero. The pass after each reset finds such keys.
+/// Ends with no key in memory and an empty backlog. Unless the sink is suspended, clients can write
+/// between a pass and its reset. The next pass finds such keys.
 fn discard_keys(cluster: &mut Cluster, prefix: &str, reset: &ArgList) -> Result<()> {
     for pass in 0..PASSES_MAX {
         let deleted = delete_keys(cluster, prefix)?;
@@ -74,16 +74,15 @@ fn delete_keys(cluster: &mut Cluster, prefix: &str) -> Result<usize> {
             return Ok(());
         };
         count += keys.len();
-        // One request for each key, because a write on several shards would lock them all.
-        let unlink = |key: &Reply| {
-            let mut request = ArgList::of(&["UNLINK"]);
+        let discard = |key: &Reply| {
+            let mut request = ArgList::of(&["SINK", "DISCARD"]);
             request.push(key.bytes());
             request.request()
         };
         deleter.attempt(|deleter| {
             // A page is from one group.
             let leader = deleter.owner(partition::of_key(first.bytes()))?;
-            leader.send(&Vec::from_iter(keys.iter().flat_map(unlink)))?;
+            leader.send(&Vec::from_iter(keys.iter().flat_map(discard)))?;
             keys.iter().try_for_each(|_| leader.receive().map(drop))
         })
     })?;

@@ -59,6 +59,7 @@ impl Settings {
                 "memcached-user" => extended.memcached.user.clone_from(text),
                 "notify-keyspace-scope" => extended.keyspace_scope = parse(name, text)?,
                 "otlp-metrics-every-s" => extended.otlp_metrics_every_s = parse(name, text)?,
+                "read-through-prefixes" => extended.read_through_prefixes = parse(name, text)?,
                 "replica-announce-ip" => extended.announced_host.clone_from(text),
                 "replica-announce-port" => extended.announced_port = parse(name, text)?,
                 "replica-announced" => extended.is_announced = text != "no",
@@ -114,7 +115,7 @@ impl Settings {
 }
 
 /// The name and text of each field. An absent value or a flag that is off has no text.
-fn entries(extended: ExtendedSettings) -> [(&'static str, String); 31] {
+fn entries(extended: ExtendedSettings) -> [(&'static str, String); 32] {
     let ExtendedSettings {
         announced_host,
         announced_port,
@@ -129,6 +130,7 @@ fn entries(extended: ExtendedSettings) -> [(&'static str, String); 31] {
         keyspace_scope,
         load_redis_data,
         memcached,
+        read_through_prefixes,
         is_lru_adaptive,
         is_lrm,
         large_requests,
@@ -190,6 +192,7 @@ fn entries(extended: ExtendedSettings) -> [(&'static str, String); 31] {
         ("memcached-user", memcached.user),
         ("notify-keyspace-scope", keyspace_scope.to_string()),
         ("otlp-metrics-every-s", otlp_metrics_every_s.to_string()),
+        ("read-through-prefixes", read_through_prefixes.to_string()),
         ("replica-announce-ip", announced_host),
         ("replica-announce-port", announced_port.to_string()),
         ("replica-announced", flag(!is_announced, "no")),
@@ -232,6 +235,7 @@ mod tests {
             http_connections_max: 1_000_000,
             keyspace_scope: KeyspaceScope::Primary,
             load_redis_data: LoadRedisData::Partial,
+            read_through_prefixes: "shop=cart:".parse().unwrap(),
             is_lru_adaptive: true,
             is_lrm: false,
             large_requests: SizeLog {

@@ -22,6 +22,8 @@ pub mod namespaces;
 mod password_file;
 pub mod placement;
 pub mod protection;
+#[doc(hidden)]
+pub mod read_through;
 pub mod redis_conf;
 pub mod replica_set;
 pub mod settings;

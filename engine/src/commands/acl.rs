@@ -382,6 +382,7 @@ fn is_level_6(name: &str) -> bool {
                 | "memory|compressibility"
                 | "region|resume"
                 | "script|show"
+                | "sink|discard"
                 | "sink|fill"
                 | "sink|misses"
         )

@@ -93,6 +93,8 @@ pub struct Executor {
 #[derive(Default)]
 pub struct TimingBatch {
     /// The slow threshold is high enough to allow batching.
+    is_allowed: bool,
+    /// It is allowed, and no key is under a fence, which the fused path would not see.
     may_be: bool,
     /// The next request belongs to the same batch.
     pub goes_on: bool,
@@ -553,9 +555,10 @@ impl Executor {
             false => slow_ns,
         };
         self.slow_ns = slow_ns.min(LONG_COMMAND_NS);
-        self.streak.may_be = slow_ns >= TIMING_BATCH_SLOW_NS_MIN
+        self.streak.is_allowed = slow_ns >= TIMING_BATCH_SLOW_NS_MIN
             && self.slowlog.large.bytes_min() >= fused::LARGE_BYTES
             && !settings.notices.has(Classes::DETAILED);
+        self.note_fences();
         self.heat
             .configure(settings.heat_sample, settings.trace_sample);
         self.tracer.every = settings.trace_sample;

@@ -1,6 +1,7 @@
 //! Finds the keys that a command needs from a [read-through sink](crate::read_through).
 
 use super::changes::{other_db, written_keys};
+use super::properties::Attribute;
 use super::{Command, Flags, keys_of, sort};
 use crate::key::Db;
 use crate::read_through::{Holder, Presence};
@@ -12,18 +13,28 @@ const SORT_PATTERN: &[u8] =
 const TAGS: &[u8] = b"-ERR a key under a read-through prefix cannot have tags, because an \
     invalidation would not reach its row\r\n";
 
+/// The keys that a request names, also in another database.
+fn named_keys<'a>(
+    command: &Command,
+    args: Args<'a>,
+    db: Db,
+) -> impl Iterator<Item = (Db, &'a [u8])> {
+    let is_of_keys = !command.flags.has(Flags::SERVICE);
+    let named = keys_of(command, args).map(move |index| (db, args.get(index)));
+    let targets = other_db(command, args).map(|_| written_keys(command, args, db));
+    named
+        .chain(targets.into_iter().flatten())
+        .filter(move |_| is_of_keys)
+}
+
 /// The keys whose existence or value can affect a request.
 fn needed_keys<'a>(
     command: &Command,
     args: Args<'a>,
     db: Db,
 ) -> impl Iterator<Item = (Db, &'a [u8])> {
-    let needs_keys = !command.flags.has(Flags::SERVICE) && (command.properties().needs_keys)(args);
-    let named = keys_of(command, args).map(move |index| (db, args.get(index)));
-    let targets = other_db(command, args).map(|_| written_keys(command, args, db));
-    named
-        .chain(targets.into_iter().flatten())
-        .filter(move |_| needs_keys)
+    let needs_keys = (command.properties().needs_keys)(args);
+    named_keys(command, args, db).filter(move |_| needs_keys)
 }
 
 #[doc(hidden)]
@@ -86,6 +97,13 @@ impl Shard {
         args: Args<'_>,
         db: Db,
     ) -> Option<&'static [u8]> {
+        if !self.fences().is_empty() && !command.properties().has(Attribute::PassesFences) {
+            let error =
+                named_keys(command, args, db).find_map(|(db, key)| self.fence_error(db, key));
+            if error.is_some() {
+                return error;
+            }
+        }
         if command.flags.has(Flags::TOUCHES_ARBITRARY_KEYS) && sort::names_by_pattern(args) {
             let may_match = |pattern: &[u8]| {
                 let star = pattern.iter().position(|byte| *byte == b'*');

@@ -180,6 +180,8 @@ pub enum Attribute {
     TakesAclRules,
     /// Accesses the keys of the search index that its first argument names.
     ReadsIndex,
+    /// May use a key under a [fence](crate::read_through::Fence).
+    PassesFences,
     /// Replaces or deletes its keys, so a replica need not revive those that have expired by its
     /// own clock.
     OverwritesKeys,

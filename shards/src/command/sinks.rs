@@ -1,5 +1,5 @@
 //! The parts of a [sink](crate::change_index) that depend on commands: reading a value as a client
-//! would, and saving unread values before a flush or swap.
+//! would, saving unread values before a flush or swap, and discarding a key.
 
 use super::change_rules::replaces;
 use super::{Call, Command, Handler, find};
@@ -21,6 +21,13 @@ const TOO_FAR_BEHIND: &[u8] = b"-ERR a sink has yet to read more than 16 MiB of 
 const NEEDS_UPGRADE: &[u8] = b"-UPGRADE a sink has yet to read keys that this command would lose, \
     and saving them needs feature level 6; let its connector catch up, or upgrade every node and \
     run `corewheel cluster finalize-upgrade`\r\n";
+
+/// `SINK DISCARD key`
+pub(crate) fn discard(shard: &mut Shard, call: &mut Call<'_, '_>) {
+    let key = shard.key(call.args.get(2));
+    let was_deleted = shard.delete(call.db, &key, call.now);
+    call.reply.integer(was_deleted.into());
+}
 
 #[doc(hidden)]
 impl Shard {

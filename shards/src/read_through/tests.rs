@@ -24,7 +24,8 @@ fn with_sink(known: &Definition, name: &str, prefix: &str) -> Result<Definition,
 
 fn sources() -> Box<Sources> {
     let definition = with_sink(&Definition::default(), "s", "k").unwrap();
-    Sources::define(None, &[(DB, Arc::new(definition))].into(), true, 0..256).unwrap()
+    let definitions = [(DB, Arc::new(definition))].into();
+    Sources::define(None, &definitions, Vec::new(), true, 0..256).unwrap()
 }
 
 fn request(sources: &mut Sources, key: &[u8], now: u64) -> Miss {

@@ -4,24 +4,34 @@
 use super::Shard;
 use crate::change_index::{Definitions, Sink, partitions};
 use crate::key::{Db, PartitionId};
-use crate::read_through::{Holder, Miss, NOT_LEADING, Presence, Sources};
+use crate::read_through::{Fence, Holder, Miss, NOT_LEADING, Presence, Sources};
 use std::ops::Range;
 
 #[doc(hidden)]
 impl Shard {
     /// Call after [`Shard::define_changes`]. A follower passes its leader's definitions, so that it
     /// does not take a missing key for an absent one. All waiters must be scheduled again.
-    pub fn define_read_through(&mut self, of_leader: Option<&Definitions>, partitions: Range<u16>) {
+    pub fn define_read_through(
+        &mut self,
+        of_leader: Option<&Definitions>,
+        fences: Vec<Fence>,
+        partitions: Range<u16>,
+    ) {
         let definitions = of_leader.unwrap_or(self.change_index.definitions());
         self.sources = Sources::define(
             self.sources.take(),
             definitions,
+            fences,
             of_leader.is_none(),
             partitions,
         );
     }
 
-    /// Whether any namespace has a read-through sink.
+    pub fn fences(&self) -> &[Fence] {
+        self.sources.as_deref().map_or(&[], Sources::fences)
+    }
+
+    /// Whether any namespace has a read-through sink or a fence.
     #[inline(always)]
     pub fn reads_through(&self) -> bool {
         self.sources.is_some()
@@ -82,7 +92,8 @@ impl Shard {
         now: u64,
     ) -> bool {
         self.with_sources(|sources| sources.cancel_loads(db, prefix));
-        let mut is_recorded = true;
+        // A fenced prefix has no sink that will carry out the order.
+        let mut is_recorded = !self.is_fenced_under(db, prefix);
         for sink in self.leading_sinks_under(db, prefix) {
             for id in partitions().filter(|id| is_served(*id)) {
                 is_recorded &= self.with_index(db, id, now, |partition, _| {
@@ -106,8 +117,10 @@ impl Shard {
 
     /// Whether a read-through sink may have rows under a prefix.
     pub fn has_rows_under(&self, db: Db, prefix: &[u8]) -> bool {
-        self.read_through_sinks(db)
-            .any(|sink| sink.overlaps(prefix))
+        self.is_fenced_under(db, prefix)
+            || self
+                .read_through_sinks(db)
+                .any(|sink| sink.overlaps(prefix))
     }
 
     /// Suspends or resumes the events of modified keys, and keeps those that are buffered. Returns
@@ -118,6 +131,15 @@ impl Shard {
 }
 
 impl Shard {
+    pub(crate) fn fence_error(&self, db: Db, key: &[u8]) -> Option<&'static [u8]> {
+        self.sources.as_ref()?.fence_error(db, key)
+    }
+
+    fn is_fenced_under(&self, db: Db, prefix: &[u8]) -> bool {
+        let mut fences = self.fences().iter().filter(|fence| fence.db == db);
+        fences.any(|fence| fence.prefix.starts_with(prefix) || prefix.starts_with(&fence.prefix))
+    }
+
     /// Whether the key is under a read-through prefix.
     #[inline]
     pub(crate) fn has_source(&self, db: Db, key: &[u8]) -> bool {
@@ -138,7 +160,8 @@ impl Shard {
 
     /// Starts the key's load if it needs one.
     pub(crate) fn require_key(&mut self, db: Db, name: &[u8], now: u64) -> Presence {
-        if !self.may_need_load(db, name) {
+        // A fence refuses the request, so its key is not worth a load.
+        if !self.may_need_load(db, name) || self.fence_error(db, name).is_some() {
             return Presence::Known;
         }
         let sources = self.sources.as_ref().expect("the key has a source");

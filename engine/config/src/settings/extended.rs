@@ -8,6 +8,7 @@
 use super::Settings;
 use super::kind::put;
 use crate::memcached::MemcachedSettings;
+use crate::read_through::ReadThroughPrefixes;
 use crate::value_compression::ValueCompression;
 use shards::{Eviction, IdmpWindow};
 use std::fmt;
@@ -59,6 +60,8 @@ pub struct ExtendedSettings {
     pub tcp_backlog: u32,
     /// Seconds between OTLP metric exports; 0 disables them. Fixed at start.
     pub otlp_metrics_every_s: u32,
+    /// `read-through-prefixes`.
+    pub read_through_prefixes: ReadThroughPrefixes,
     /// Seconds between a sharded cluster's restore points; 0 disables them.
     pub restore_point_every_s: u32,
     /// The locale of new SQL databases; empty for the default. Fixed at start.
@@ -95,6 +98,7 @@ impl Default for ExtendedSettings {
             idmp_window: IdmpWindow::default(),
             tcp_backlog: 4096,
             otlp_metrics_every_s: 0,
+            read_through_prefixes: ReadThroughPrefixes::default(),
             restore_point_every_s: 60,
             sql_locale: String::new(),
             sql_memory_mib: 0,

@@ -712,6 +712,17 @@ pub static SETTINGS: &[Setting] = &[
         Bytes(1 << 20, 512 << 20)
     )
     .summary("Maximum size of an argument, and therefore of a string value."),
+    Setting {
+        name: "read-through-prefixes",
+        summary: "Key prefixes whose commands fail until they have a read-through sink.",
+        kind: Text("PREFIX or NAMESPACE=PREFIX, separated by spaces"),
+        get: |s| s.extended().read_through_prefixes.to_string(),
+        set: Some(|s, text| {
+            let prefixes = text.parse()?;
+            s.change_extended(|to| to.read_through_prefixes = prefixes);
+            Ok(())
+        }),
+    },
     field!("repl-backlog-size", backlog_bytes, Bytes(1, 64 << 30)).summary(
         "Size of the replication backlog used for partial resynchronization. At least 16kb is \
          kept.",

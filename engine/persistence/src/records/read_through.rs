@@ -1,4 +1,4 @@
-//! The settings that a stored read-through sink rules out.
+//! The settings that a stored read-through sink rules out, and the sinks that the settings require.
 //!
 //! A server that forgot the sink would take the keys in its table for absent ones. One that went
 //! back to a snapshot would serve older values than the table has.
@@ -33,6 +33,31 @@ pub fn check(definitions: &Definitions, settings: &Settings) -> Result<(), Strin
         }
     }
     Ok(())
+}
+
+/// The entries of `read-through-prefixes` that have no sink. One whose namespace does not exist has
+/// no keys either.
+pub fn missing_sinks(definitions: &Definitions, settings: &Settings) -> Vec<(Db, Vec<u8>)> {
+    let has_sink = |db: Db, prefix: &[u8]| {
+        sinks(definitions).any(|(other, sink)| other == db && sink.overlaps(prefix))
+    };
+    let mut missing = required(settings);
+    missing.retain(|(db, prefix)| !has_sink(*db, prefix));
+    missing
+}
+
+/// Whether `read-through-prefixes` protects a sink's keys in a server that has lost the sink.
+pub fn is_required(db: Db, sink: &Sink, settings: &Settings) -> bool {
+    let mut prefixes = required(settings).into_iter();
+    prefixes.any(|(other, prefix)| other == db && sink.prefix.starts_with(&prefix))
+}
+
+fn required(settings: &Settings) -> Vec<(Db, Vec<u8>)> {
+    let resolve = |(namespace, prefix): (&str, &str)| {
+        Some((settings.resolve_db(namespace.as_bytes())?, prefix.into()))
+    };
+    let prefixes = settings.extended().read_through_prefixes;
+    prefixes.iter().filter_map(resolve).collect()
 }
 
 /// The read-through sinks, each with its namespace.

@@ -69,6 +69,11 @@ impl<'a> Needs<'a> {
 }
 
 impl Executor {
+    /// Call after the shard's fences may have changed.
+    pub(crate) fn note_fences(&mut self) {
+        self.streak.may_be = self.streak.is_allowed && self.shard.fences().is_empty();
+    }
+
     /// Whether a request may have to wait for the disk or for a load, and so must be
     /// [scheduled](crate::txn::scheduler).
     #[inline(always)]

@@ -37,9 +37,9 @@ impl<K: Kernel> Core<K> {
                 .namespaces
                 .iter()
                 .any(|namespace| namespace.rules_writes() || self.executor.shard.spills());
-        self.executor
-            .quotas
-            .set_rules(has_rules || self.executor.shard.tracks_changes());
+        let shard = &self.executor.shard;
+        let is_observed = shard.tracks_changes() || !shard.fences().is_empty();
+        self.executor.quotas.set_rules(has_rules || is_observed);
         free.into_iter()
             .for_each(|id| self.unstall(id, Stalls::RATE));
         self.executor

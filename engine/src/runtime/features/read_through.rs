@@ -22,8 +22,9 @@ use crate::runtime::core::Core;
 use base::request::ReplyHandle;
 use base::slot_map::CoreId;
 use netio::Kernel;
-use regions::Host;
-use shards::read_through::Miss;
+use persistence::records::read_through::{missing_sinks, sinks};
+use regions::{Host, Node};
+use shards::read_through::{Fence, FenceCause, Miss};
 use shards::wal::Lsn;
 use shards::{Db, PartitionId, Slot};
 use std::sync::Arc;
@@ -38,13 +39,35 @@ impl<K: Kernel> Core<K> {
         let catalog = self.shared.catalog.get();
         // A Redis-protocol replica must apply whatever its primary sends.
         let is_follower = self.member.is_following() && self.executor.settings.origin.is_none();
+        let fences = self.fences();
         let shard = &mut self.executor.shard;
         let partitions = self.placement.partitions_of(self.id);
-        shard.define_read_through(is_follower.then(|| catalog.changes()), partitions);
+        shard.define_read_through(is_follower.then(|| catalog.changes()), fences, partitions);
         if std::mem::replace(&mut self.loads.has_sinks, shard.reads_through()) {
             self.shared.loads.retain(catalog.changes());
             self.executor.holds.request_retry();
         }
+        self.executor.note_fences();
+    }
+
+    fn fences(&self) -> Vec<Fence> {
+        let settings = &self.executor.settings;
+        // A Redis-protocol replica must apply whatever its primary sends.
+        if settings.origin.is_some() {
+            return Vec::new();
+        }
+        let catalog = self.shared.catalog.get();
+        let fence = |db, prefix, cause| Fence { db, prefix, cause };
+        let suspended = sinks(catalog.changes())
+            .filter(|(db, sink)| {
+                self.shared.is_suspended(*db, sink.id)
+                    || self.shared.reports().is_rolled_back(*db, sink.id)
+            })
+            .map(|(db, sink)| fence(db, sink.prefix.clone(), FenceCause::Suspended));
+        let missing = missing_sinks(catalog.changes(), settings)
+            .into_iter()
+            .map(|(db, prefix)| fence(db, prefix, FenceCause::NoSink));
+        suspended.chain(missing).collect()
     }
 
     /// Queues the loads that have started. They fail at once if their connector is down.
@@ -154,6 +177,10 @@ impl<K: Kernel> Core<K> {
         self.apply_fills();
         if !self.loads.has_sinks {
             return;
+        }
+        // A rollback is revealed by the connector's cursor, without a change of the catalog.
+        if self.transfer.is_available() && self.fences() != self.executor.shard.fences() {
+            self.limit_namespaces();
         }
         if self.executor.holds.waiters() == 0 {
             // No retry will release what the loads of scripts have left.

@@ -5,9 +5,10 @@ use super::Group;
 use super::row::Row;
 use crate::Db;
 use crate::acl::Reach;
-use crate::command::Handler::Engine;
-use crate::command::properties::{Action, Attribute};
-use crate::command::{Category, Flags};
+use crate::command::Handler::{Engine, Shard};
+use crate::command::properties::{Action, Attribute, Form};
+use crate::command::{Category, Flags, KeyAccess, sinks};
+use crate::events::Events;
 use wire::Args;
 
 pub(super) const GROUP: Group = Group {
@@ -96,6 +97,18 @@ const SINK: &[Row] = &[
          [RESET]]",
         "Starts to retain the changes of a key prefix, and optionally to load its missing keys.",
     ),
+    Row::new("sink|discard", 3, Shard(sinks::discard))
+        .about("7.4.0", "O(1)")
+        .flags(&[Flags::WRITE, Flags::NOSCRIPT])
+        .key(2, &[KeyAccess::RM, KeyAccess::Delete])
+        .attributes(&[Attribute::PassesFences])
+        .writes(Form::Outcome, Events::None)
+        .needs_keys(|_| false)
+        .uses_value(|_| false)
+        .docs(
+            "key",
+            "Deletes a key without loading it, even if its sink is suspended.",
+        ),
     definition("sink|drop", -3).docs(
         "name [FORCE]",
         "Removes a sink and the changes that it has not read. A read-through sink needs FORCE.",

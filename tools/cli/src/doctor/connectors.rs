@@ -67,6 +67,13 @@ fn connector(status: &Value) -> Option<Finding> {
             let fix = "correct the rows or the filter; the connector's log names each cause";
             finding(CHECK, Verdict::Advice, measured, reason, fix)
         }
+        _ if status["read_through"]["is_required"] == false => {
+            let reason = "With an empty directory, this server would report the table's keys as \
+                absent until the connector has reached it.";
+            let prefix = harmless(&cell(&status["read_through"]["prefix"]));
+            let fix = format!("add {namespace}={prefix} to read-through-prefixes on every node");
+            finding(CHECK, Verdict::Advice, measured, reason, fix)
+        }
         _ => good(CHECK, measured),
     }
 }
@@ -91,6 +98,10 @@ mod tests {
             (json!({"state": "down", "kind": "mirror"}), Verdict::Bad),
             (json!({"state": "down", "kind": "sink"}), Verdict::Advice),
             (json!({"state": "failed"}), Verdict::Bad),
+            (
+                json!({"state": "streaming", "read_through": {"is_required": false}}),
+                Verdict::Advice,
+            ),
         ] {
             assert_eq!(connector(&status).unwrap().verdict, verdict, "{status}");
         }
