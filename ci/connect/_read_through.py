@@ -13,7 +13,7 @@ from typing import Any, TypeAlias
 
 from connect._sink import Database, Sink, rows
 from judge import resp
-from judge.connectors import corewheel
+from judge.connectors import call, corewheel
 from judge.errors import Refused
 from judge.polling import TIMEOUT_S, UNAVAILABLE, wait_for
 from judge.replica_set import Node
@@ -45,7 +45,7 @@ def assert_fenced(server: Server, cause: str) -> None:
     """No kind of request may use the prefix `k:`, on one shard or on several. Other keys are not affected."""
     others = [f"free:{index}" for index in range(8)]
     wait_for("a write", lambda: call(server, "SET", others[0], "kept"))
-    requests: list[list[object]] = [
+    requests: list[Sequence[object]] = [
         *([name, "k:balance"] for name in ("GET", "INCR", "DEL", "UNLINK", "TTL", "CACHE.GET")),
         ["SET", "k:balance", 1],
         ["BLPOP", "k:list", 0],
