@@ -17,7 +17,6 @@ pub(crate) struct Balancer(Arc<[Arc<Handle>]>);
 impl Runtimes {
     /// Each may have up to `blocking_threads_max` further threads, which compute.
     pub(crate) fn start(blocking_threads_max: usize) -> io::Result<Runtimes> {
-        // The engine needs CPUs too, and fewer I/O threads send it larger batches.
         let cpus = std::thread::available_parallelism().map_or(1, usize::from);
         let configured = std::env::var(COUNT_VARIABLE).ok();
         let count = configured.and_then(|count| count.parse().ok());
@@ -31,7 +30,7 @@ impl Runtimes {
                 .enable_all()
                 .build()
         };
-        let runtimes = (0..count.unwrap_or(cpus / 2).max(1)).map(start_one);
+        let runtimes = (0..count.unwrap_or(cpus).max(1)).map(start_one);
         runtimes.collect::<io::Result<_>>().map(Runtimes)
     }
 
