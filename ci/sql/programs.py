@@ -1,6 +1,7 @@
 """A prepared statement is one request to the engine, and means the same as it does without that shortcut. Compared with PostgreSQL."""
 
 import contextlib
+import os
 import random
 import re
 import unittest
@@ -8,6 +9,7 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import ClassVar
+from unittest import mock
 
 import psycopg
 
@@ -291,6 +293,20 @@ class Programs(unittest.TestCase):
         with self.server.wait_ready() as connection:
             self.assertEqual(outcome(connection, "SELECT count(*) FROM post WHERE id > 60"), [(500,)])
             self.assertEqual(outcome(connection, "INSERT INTO post DEFAULT VALUES RETURNING id"), [(661,)])
+
+    def test_the_inserts_of_several_io_threads_are_one_request_each(self) -> None:
+        inserts = 8 * 100
+        with mock.patch.dict(os.environ, TOKIO_WORKER_THREADS="4"), SqlServer() as server, server.engine.client() as engine:
+            self.enterContext(server.wait_ready()).execute(SCHEMA)
+
+            def are_predicted() -> bool:
+                engine.call("CONFIG", "RESETSTAT")
+                server.tool("pgbench", "-n", "-Mprepared", "-c8", "-t100", "-f-", stdin="INSERT INTO post (author) VALUES (1)")
+                [programs] = re.findall(r"cmdstat_sql\.run:calls=(\d+)", str(engine.call("INFO", "commandstats")))
+                return int(programs) < 1.1 * inserts
+
+            # The first predictions are not trusted yet.
+            self.assertTrue(any(are_predicted() for _ in range(5)))
 
     def test_an_unnamed_statement_is_described_as_it_is_now(self) -> None:
         messages = [parse("SELECT * FROM visit WHERE page = $1"), bind(b"1.5"), message("D", b"P", ""), execute(), SYNC]

@@ -18,7 +18,7 @@ pub(crate) use forecasts::Guess;
 pub(crate) use resolution::Outcome;
 pub use splits::Split;
 
-use crate::link::{Delivery, NO_CLOCK, PENDING};
+use crate::link::{Delivery, NO_CLOCK, PENDING, Reservation};
 use crate::resp::Args;
 use crate::store::{Position, Request, Response, Store, TIMESTAMP_MIN, TransactionId};
 use crate::transaction::{BATCH_KEYS_MAX, unpack};
@@ -261,13 +261,25 @@ impl Database {
 
     /// Sends a command, and repeats it for as long as the store has to put it off. A new snapshot
     /// of the home store stays pinned until the transaction's next one.
-    pub(crate) async fn call(
+    pub(crate) fn call<'a>(
+        &'a self,
+        place: Place,
+        command: &'a str,
+        position: Position,
+        args: &'a Args,
+        delivery: Delivery,
+    ) -> impl Future<Output = Result<Response>> + 'a {
+        self.call_in_order(place, command, position, args, (delivery, None))
+    }
+
+    /// Like [`Database::call`]. With a reservation, it follows the requests that have earlier ones.
+    pub(crate) async fn call_in_order(
         &self,
         place: Place,
         command: &str,
         position: Position,
         args: &Args,
-        delivery: Delivery,
+        (delivery, reservation): (Delivery, Option<&Reservation>),
     ) -> Result<Response> {
         let store = self.store(place);
         let mut request = Request {
@@ -276,6 +288,7 @@ impl Database {
             position,
             args,
             delivery,
+            reservation,
         };
         // An older engine does not know `TRY`.
         if !self.is_level_4() {

@@ -2,8 +2,10 @@
 //! tunnels them to the right leader.
 
 mod connection;
+mod order;
 
 pub(crate) use connection::Connection;
+pub(crate) use order::{Reservation, SendOrder};
 
 use crate::lock;
 use crate::resp::{Args, Reply};
@@ -138,7 +140,7 @@ impl Link {
 
     /// Sends requests in turn on one connection, stops at an error, and returns the last reply.
     pub(crate) async fn call(&self, requests: &[Bytes], delivery: Delivery) -> Result<Reply> {
-        self.call_at_level(requests, delivery, Level::MayBeLower)
+        self.call_at_level(requests, delivery, Level::MayBeLower, None)
             .await
     }
 
@@ -147,7 +149,11 @@ impl Link {
         requests: &[Bytes],
         delivery: Delivery,
         level: Level,
+        reservation: Option<&Reservation>,
     ) -> Result<Reply> {
+        if let Some(reservation) = reservation.filter(|_| !delivery.is_shared()) {
+            reservation.release();
+        }
         let mut first_failure = None;
         loop {
             let mut is_sent = false;
@@ -157,7 +163,8 @@ impl Link {
                     crate::simulation::send(&self.config.socket, request, &mut is_sent).await
                 }
                 (_, [request]) if delivery.is_shared() => {
-                    self.send_shared(request, delivery, &mut is_sent).await
+                    self.send_shared(request, delivery, reservation, &mut is_sent)
+                        .await
                 }
                 (Delivery::Direct, [request]) => self.send_directly(request).await,
                 _ => Box::pin(timeout(
@@ -228,15 +235,29 @@ impl Link {
         &self,
         request: &Bytes,
         delivery: Delivery,
+        reservation: Option<&Reservation>,
         is_sent: &mut bool,
     ) -> io::Result<Reply> {
-        let runtime = self.is_per_runtime.then(|| Handle::current().id());
+        // Requests keep their order only on one connection.
+        let is_per_runtime = self.is_per_runtime && reservation.is_none();
+        let runtime = is_per_runtime.then(|| Handle::current().id());
         let calls = match self.pipeline(runtime, delivery) {
             Some(calls) => calls,
             None => Box::pin(self.open_pipeline(runtime, delivery)).await?,
         };
         let (sender, reply) = oneshot::channel();
-        *is_sent = calls.send((request.clone(), sender)).await.is_ok();
+        let call = (request.clone(), sender);
+        *is_sent = match reservation {
+            Some(reservation) if let Ok(permit) = calls.clone().try_reserve_owned() => {
+                reservation.send(permit, call);
+                true
+            }
+            _ => {
+                // The capacity may be held by requests that wait for this one.
+                reservation.inspect(|reservation| reservation.release());
+                calls.send(call).await.is_ok()
+            }
+        };
         // A sender would keep the connection open.
         drop(calls);
         reply

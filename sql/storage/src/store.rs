@@ -1,6 +1,6 @@
 //! Sends commands to one store, and remembers what its replies show about its epoch and its WAL.
 
-use crate::link::{Delivery, Level, Link, Target};
+use crate::link::{Delivery, Level, Link, Reservation, Target};
 use crate::resp::{Args, Reply};
 use crate::{Config, Place, Worker, lock};
 use sql_types::Result;
@@ -57,6 +57,7 @@ pub(crate) struct Request<'a> {
     pub(crate) position: Position,
     pub(crate) args: &'a Args,
     pub(crate) delivery: Delivery,
+    pub(crate) reservation: Option<&'a Reservation>,
 }
 
 impl Request<'_> {
@@ -146,6 +147,7 @@ impl Store {
             position,
             args,
             delivery,
+            reservation,
         } = request;
         let durable_revision = lock(&self.known).durable_revision;
         let header = Args::of(&[command, &self.name])
@@ -164,9 +166,14 @@ impl Store {
         } else {
             Level::MayBeLower
         };
-        link.call_at_level(&[header.append(args).request()], delivery, level)
-            .await?
-            .optional(|reply| self.read_response(position.transaction, reply))
+        link.call_at_level(
+            &[header.append(args).request()],
+            delivery,
+            level,
+            reservation,
+        )
+        .await?
+        .optional(|reply| self.read_response(position.transaction, reply))
     }
 
     fn read_response(&self, transaction: u64, reply: Reply) -> Result<Response> {

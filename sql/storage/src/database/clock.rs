@@ -38,6 +38,7 @@ impl Database {
             position: Position::default(),
             args: &Args::of(&["RESERVE"]),
             delivery: Delivery::Exclusive,
+            reservation: None,
         };
         let Some(reserved) = home.send(&home.link, reserve).await? else {
             return Ok(());

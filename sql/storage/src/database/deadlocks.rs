@@ -77,6 +77,7 @@ impl Database {
             position: Position::default(),
             args: &Args::default(),
             delivery: Delivery::Exclusive,
+            reservation: None,
         };
         let mut edges = Edges::new();
         let Some(response) = store.send(&store.link, request).await? else {

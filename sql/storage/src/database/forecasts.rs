@@ -4,6 +4,7 @@
 //! has asked for. A guess is only a hint: the store confirms each value before it counts.
 
 use super::Database;
+use crate::link::{Reservation, SendOrder};
 use crate::lock;
 use std::collections::HashMap;
 
@@ -15,7 +16,10 @@ const CREDIT: std::ops::RangeInclusive<i32> = -256..=64;
 const PENALTY: i32 = 16;
 
 #[derive(Default)]
-pub(super) struct Forecasts(HashMap<Vec<u8>, Forecast>);
+pub(super) struct Forecasts {
+    by_sequence: HashMap<Vec<u8>, Forecast>,
+    order: SendOrder,
+}
 
 #[derive(Default)]
 struct Forecast {
@@ -48,9 +52,22 @@ impl Forecast {
 }
 
 impl Database {
-    /// The caller must then ask for these values.
-    pub(crate) fn guess_values(&self, id: &[u8], increment: i64, count: u64) -> Guess {
-        let forecasts = &mut lock(&self.0.forecasts).0;
+    /// The caller must then ask for these values. If it passes an empty `reservation`, that gets the
+    /// position of its request among those with guesses.
+    pub(crate) fn guess_values(
+        &self,
+        id: &[u8],
+        increment: i64,
+        count: u64,
+        reservation: Option<&mut Option<Reservation>>,
+    ) -> Guess {
+        let Forecasts {
+            by_sequence: forecasts,
+            order,
+        } = &mut *lock(&self.0.forecasts);
+        if let Some(reservation) = reservation {
+            reservation.get_or_insert_with(|| order.reserve());
+        }
         if !forecasts.contains_key(id) {
             if forecasts.len() == SEQUENCES_MAX {
                 forecasts.clear();
@@ -72,7 +89,7 @@ impl Database {
 
     /// The store has answered with `first`.
     pub(crate) fn learn_value(&self, guess: &Guess, first: i64) {
-        if let Some(forecast) = lock(&self.0.forecasts).0.get_mut(&guess.id) {
+        if let Some(forecast) = lock(&self.0.forecasts).by_sequence.get_mut(&guess.id) {
             match guess.first {
                 Some(guessed) if guessed == first => forecast.add_credit(1),
                 Some(_) => forecast.add_credit(-2),
@@ -84,7 +101,7 @@ impl Database {
 
     /// The store has not handed out the values.
     pub(crate) fn distrust(&self, guess: &Guess) {
-        if let Some(forecast) = lock(&self.0.forecasts).0.get_mut(&guess.id) {
+        if let Some(forecast) = lock(&self.0.forecasts).by_sequence.get_mut(&guess.id) {
             forecast.add_credit(-PENALTY);
         }
     }

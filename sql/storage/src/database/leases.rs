@@ -67,6 +67,7 @@ impl Database {
             position,
             args: &args,
             delivery: Delivery::Exclusive,
+            reservation: None,
         };
         let store = self.store(place);
         let response = store.send(&store.renewal_link, request).await?;

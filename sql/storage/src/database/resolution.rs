@@ -218,6 +218,7 @@ impl Database {
             position,
             args,
             delivery,
+            reservation: None,
         };
         store.send(&store.link, request).await
     }

@@ -82,10 +82,16 @@ impl Transaction {
             None
         };
         // Read after the wait, during which a parallel scan may have taken the snapshot.
-        let position = self.open_state()?.position_in(Place::HOME);
+        let (position, reservation) = {
+            let mut state = self.open_state()?;
+            let assumptions = state.assumptions.as_mut();
+            let reservation = assumptions.and_then(|assumptions| assumptions.reservation.take());
+            (state.position_in(Place::HOME), reservation)
+        };
+        let sending = (delivery, reservation.as_ref());
         let database = &self.0.database;
         let response =
-            Box::pin(database.call(Place::HOME, command, position, args, delivery)).await?;
+            Box::pin(database.call_in_order(Place::HOME, command, position, args, sending)).await?;
 
         let mut state = self.open_state()?;
         // A late reply to a task of an earlier statement must not bring its snapshot back.

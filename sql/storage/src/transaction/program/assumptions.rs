@@ -12,6 +12,7 @@
 
 use super::{Effect, Progress};
 use crate::database::Guess;
+use crate::link::Reservation;
 use crate::resp::Args;
 use crate::transaction::{SequenceOptions, State, stale_catalog};
 use crate::{Isolation, Place, Transaction};
@@ -32,6 +33,8 @@ pub(in crate::transaction) struct Assumptions {
     locks_rows: bool,
     /// For each step that advances a sequence.
     guesses: Vec<Guess>,
+    /// For the next request, which has those steps.
+    pub(in crate::transaction) reservation: Option<Reservation>,
     /// The epoch in which the row numbers that the statement has used were reserved, or zero.
     epoch: u64,
     /// The sequence values that the store has confirmed.
@@ -151,7 +154,12 @@ impl Transaction {
             if !self.can_run_programs(&state) {
                 return Ok(None);
             }
-            let guess = self.0.database.guess_values(id, options.increment, count);
+            // A routine has a connection of its own, and may queue many inserts before it sends one.
+            let is_shared = !state.blocks_thread;
+            let assumptions = state.assumptions.as_mut().filter(|_| is_shared);
+            let reservation = assumptions.map(|assumptions| &mut assumptions.reservation);
+            let database = &self.0.database;
+            let guess = database.guess_values(id, options.increment, count, reservation);
             if let Some(assumptions) = &mut state.assumptions
                 && let Some(first) = guess.trusted_value()
             {
