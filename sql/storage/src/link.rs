@@ -13,6 +13,7 @@ use bytes::Bytes;
 use connection::BlockingConnection;
 use sql_types::{Error, Result, sqlstate};
 use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, RwLockWriteGuard};
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
@@ -115,6 +116,8 @@ pub(crate) struct Link {
     idle_blocking: Mutex<Vec<BlockingConnection>>,
     pipelines: RwLock<Vec<Pipeline>>,
     is_per_runtime: bool,
+    /// Whether the last connection that was opened leads to another node.
+    is_tunnelled: AtomicBool,
 }
 
 impl Link {
@@ -127,6 +130,7 @@ impl Link {
             idle_blocking: Mutex::default(),
             pipelines: RwLock::default(),
             is_per_runtime: false,
+            is_tunnelled: AtomicBool::new(false),
         }
     }
 
@@ -136,6 +140,11 @@ impl Link {
             is_per_runtime: true,
             ..self
         }
+    }
+
+    /// Only a hint, since the leader may have changed.
+    pub(crate) fn is_tunnelled(&self) -> bool {
+        self.is_tunnelled.load(Ordering::Relaxed)
     }
 
     /// Sends requests in turn on one connection, stops at an error, and returns the last reply.
@@ -368,7 +377,9 @@ impl Link {
                 }
                 None => Connection::open(&self.config, ".leader", &[]).await?,
             };
-            if greeting != "ME" {
+            let is_tunnelled = greeting != "ME";
+            self.is_tunnelled.store(is_tunnelled, Ordering::Relaxed);
+            if is_tunnelled {
                 return self.attach(&mut tunnel).await.map(|_| tunnel);
             }
         }

@@ -66,9 +66,7 @@ impl Transaction {
         dependencies: &Dependencies,
         role: Option<Role>,
     ) -> Result<()> {
-        let primary = staged
-            .last()
-            .expect("a commit with writes has a written store");
+        let primary = self.choose_primary(staged);
         let places = Vec::from_iter(staged.iter().map(|part| part.place));
         debug_assert!(
             places.is_sorted_by(|a, b| a < b),
@@ -103,6 +101,16 @@ impl Transaction {
             // primary.
             Decision::Unknown(error) => Err(error),
         }
+    }
+
+    /// The primary gets two requests in sequence, so a store on this node is best. The home store
+    /// already serves the clock and the catalog.
+    fn choose_primary<'a>(&self, staged: &'a [Staged]) -> &'a Staged {
+        let is_preferred = |part: &&Staged| {
+            part.place != Place::HOME && !self.0.database.store(part.place).link.is_tunnelled()
+        };
+        let primary = staged.iter().rfind(is_preferred).or(staged.last());
+        primary.expect("a commit with writes has a written store")
     }
 
     /// Steps 1 to 3. Returns the commit timestamp.
