@@ -143,21 +143,25 @@ pub(crate) struct Decoder {
 impl Decoder {
     /// Returns `None` if more input is needed.
     pub(crate) fn decode(&mut self) -> io::Result<Option<Reply>> {
-        while !self.input.is_empty() {
-            let (frame, end) = match Frame::read(&self.input, 0, &LIMITS) {
+        // The frames before it are decoded, and leave the input together.
+        let mut position = 0;
+        while position < self.input.len() {
+            let (frame, end) = match Frame::read(&self.input, position, &LIMITS) {
                 Ok(scanned) => scanned,
                 Err(Stop::Incomplete { bytes_min }) => {
-                    self.input.reserve(bytes_min - self.input.len());
-                    break;
+                    let missing_bytes = bytes_min - self.input.len();
+                    self.input.advance(position);
+                    self.input.reserve(missing_bytes.max(READ_BYTES_MIN));
+                    return Ok(None);
                 }
                 Err(Stop::Invalid(..)) => return Err(io::ErrorKind::InvalidData.into()),
             };
-            let mut unconsumed = end;
+            position = end;
             let value = match frame {
                 Frame::Bulk(content) if content.len() >= UNCOPIED_BYTES_MIN => {
                     let content_end = end - b"\r\n".len();
                     let content = content_end - content.len()..content_end;
-                    unconsumed = 0;
+                    position = 0;
                     Reply::Bytes(self.input.split_to(end).freeze().slice(content))
                 }
                 Frame::Bulk(content) | Frame::Status(content) => {
@@ -170,16 +174,16 @@ impl Decoder {
                 Frame::Aggregate(Aggregate::Array, count) if self.open.len() < DEPTH_MAX => {
                     let items = Vec::with_capacity(count.min(PREALLOCATED_ITEMS_MAX));
                     self.open.push((items, count));
-                    self.input.advance(end);
                     continue;
                 }
                 _ => return Err(io::ErrorKind::InvalidData.into()),
             };
-            self.input.advance(unconsumed);
             if let Some(reply) = self.add(value) {
+                self.input.advance(position);
                 return Ok(Some(reply));
             }
         }
+        self.input.clear();
         self.input.reserve(READ_BYTES_MIN);
         Ok(None)
     }
