@@ -186,6 +186,7 @@ impl Interpreter<'_> {
         let outcome = context.wait(async {
             let _blocking = transaction.block_thread();
             let assuming = transaction.start_assuming().ok_or_else(restart)?;
+            let mut previous: Option<&Plan> = None;
             for insert in queue {
                 let plan: &Plan = &insert.cached.plan;
                 // An earlier insert has been planned again.
@@ -193,7 +194,12 @@ impl Interpreter<'_> {
                     return Err(restart());
                 }
                 let own = Context::new(context.scope.clone(), insert.parameters.clone());
-                own.authorize(&plan.accesses).await.map_err(|_| restart())?;
+                // No statement in between can have changed the privileges.
+                let is_authorized = previous.is_some_and(|other| std::ptr::eq(other, plan));
+                if !is_authorized {
+                    own.authorize(&plan.accesses).await.map_err(|_| restart())?;
+                }
+                previous = Some(plan);
                 plan.run_assuming(&own).await?;
                 session.variables().writing.truncate(outer_writes);
             }
