@@ -52,7 +52,7 @@ pub(crate) fn row_tag(command: &str, rows: usize) -> String {
     if matches!(command, "SHOW" | "EXPLAIN" | "CALL") {
         command.to_owned()
     } else {
-        format!("{command} {rows}")
+        [command, " ", &rows.to_string()].concat()
     }
 }
 
