@@ -52,8 +52,8 @@ impl Forecast {
 }
 
 impl Database {
-    /// The caller must then ask for these values. If it passes an empty `reservation`, that gets the
-    /// position of its request among those with guesses.
+    /// The caller must then ask for these values. If it passes an empty `reservation`, that gets
+    /// the position of its request among those with guesses.
     pub(crate) fn guess_values(
         &self,
         id: &[u8],

@@ -154,7 +154,7 @@ impl Transaction {
             if !self.can_run_programs(&state) {
                 return Ok(None);
             }
-            // A routine has a connection of its own, and may queue many inserts before it sends one.
+            // A routine has its own connection, and may queue many inserts before it sends one.
             let is_shared = !state.blocks_thread;
             let assumptions = state.assumptions.as_mut().filter(|_| is_shared);
             let reservation = assumptions.map(|assumptions| &mut assumptions.reservation);
