@@ -252,6 +252,8 @@ fn handler_of<K: Kernel>(name: &str) -> Option<CommandHandler<K>> {
         {
             search::handle
         }
+        // It runs on its key's shard.
+        "sink|discard" => return None,
         _ if name.starts_with("region|") || name.starts_with("sink|") => changes::handle,
         _ if name.starts_with("connector|") => connector::handle,
         _ if name.starts_with("sentinel|") => sentinel::sentinel,

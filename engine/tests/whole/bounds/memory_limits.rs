@@ -174,6 +174,7 @@ const EXEMPT: &[(&[&str], &[&str])] = &[
             "GETDEL k#",
             "DELEX k#",
             "DELIFEQ k# v",
+            "SINK DISCARD k#",
             "PERSIST k#",
             "EXPIRE k# 900",
             "PEXPIRE k# 900000",
