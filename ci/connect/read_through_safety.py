@@ -99,6 +99,22 @@ def a_lost_directory_overwrites_no_row() -> None:
         assert wait_for("the row", lambda: call(server, "INCR", "k:n")) == 1001
 
 
+def a_directory_that_returns_serves_no_old_value() -> None:
+    database = Sqlite()
+    root = Path(database.folder.name)
+    for directory, value in (("real", 1), ("empty", 2)):
+        with corewheel("--dir", str(root / directory), durable=False) as server, ReadThrough(database, server) as sink:
+            assert wait_for("the row", lambda: call(server, "INCR", "k:balance")) == value  # noqa: B023
+            sink.wait_equal(server)
+    with corewheel("--dir", str(root / "real"), durable=False) as server:
+        assert "--discard-keys" in connect("sink", database, server, *SINK, "--once", status=1)
+        wait_for("the fence", lambda: "suspended" in str(pipeline(server, [["GET", "k:balance"]])))
+        assert_fenced(server, "suspended")
+        connect("sink", database, server, *SINK, "--reset", "--discard-keys")
+        with ReadThrough(database, server):
+            assert wait_for("the row", lambda: call(server, "INCR", "k:balance")) == 3
+
+
 def a_required_prefix_waits_for_its_sink() -> None:
     database = Sqlite()
     data = Path(database.folder.name) / "data"
@@ -158,4 +174,4 @@ def keys_never_look_absent_after_a_restore() -> None:
 if __name__ == "__main__":
     refusals = [a_sink_needs_a_directory, a_sink_needs_a_log, replicas_are_refused_in_both_orders]
     losses = [a_lost_directory_overwrites_no_row, a_required_prefix_waits_for_its_sink, keys_never_look_absent_after_a_restore]
-    run_functions([*refusals, *losses])
+    run_functions([*refusals, *losses, a_directory_that_returns_serves_no_old_value])

@@ -59,7 +59,7 @@ impl FenceCause {
         match self {
             FenceCause::NoSink => {
                 b"-TRYAGAIN the key is under read-through-prefixes, and has no sink yet; start its \
-                connector\r\n"
+                connector with --read-through\r\n"
             }
             FenceCause::Suspended => {
                 b"-TRYAGAIN the key's sink is suspended, and its table may be newer; see \

@@ -338,9 +338,14 @@ impl Session<'_> {
                 return Err(self.takeover_refused());
             }
             if previous == self.cursor {
+                let consequence = if self.options.read_through && !self.options.take_over {
+                    "it continues from the rows"
+                } else {
+                    "its keys now overwrite their rows"
+                };
                 log!(
                     "warning: Corewheel has lost the sink that wrote {}, or is another cluster; \
-                     its keys now overwrite their rows",
+                     {consequence}",
                     self.table.name
                 );
                 return Ok(true);

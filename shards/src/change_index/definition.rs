@@ -169,7 +169,8 @@ impl Definition {
             let is_rival = |other: &&Sink| other.id != sink.id && other.overlaps(&sink.prefix);
             if let Some(other) = self.read_through_sinks().find(is_rival) {
                 return Err(format!(
-                    "the prefixes of the read-through sinks {} and {} overlap",
+                    "the prefixes of the read-through sinks {} and {} overlap; if one was created \
+                     by mistake, remove it with `SINK DROP name FORCE`",
                     sink.name, other.name
                 ));
             }

@@ -53,7 +53,7 @@ impl SinkPage {
 
 impl SinkCursor {
     /// `None` if it is malformed. An empty cursor, or that of another sink, starts from the
-    /// beginning.
+    /// beginning. For a read-through sink, that of a later sink also reveals a rollback.
     pub fn decode(bytes: &[u8], sink: &Sink) -> Option<SinkCursor> {
         if !bytes.is_empty() && bytes.len() != CURSOR_BYTES {
             return None;
@@ -66,6 +66,14 @@ impl SinkCursor {
                 copy: CopyCursor(u64::from_le_bytes(copy)),
             };
             pairs.iter().map(position).collect()
+        } else if sink.read_through.is_some() && SinkCursor::issuer(bytes) > Some(sink.id) {
+            // An ID is a creation time. A later sink has written the table, so the keys in memory
+            // may be older than their rows.
+            let ahead_of_all_data = Position {
+                sequence: u64::MAX,
+                ..Position::default()
+            };
+            vec![ahead_of_all_data; PARTITIONS]
         } else {
             vec![Position::default(); PARTITIONS]
         };
