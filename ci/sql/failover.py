@@ -184,8 +184,9 @@ class Failover(unittest.TestCase):
                     error = update.exception()
                     self.assertIsNone(getattr(error, "sqlstate", None))
                 with server.wait_ready() as reader:
-                    # The lock waits until an interrupted commit has been applied.
-                    [(after,)] = outcome(reader, "SELECT v FROM t WHERE k = 0 FOR UPDATE")
+                    # The first read already shows the outcome. A lock waits for an unapplied commit.
+                    [(after,)] = outcome(reader, "SELECT v FROM t WHERE k = 0")
+                    self.assertEqual(outcome(reader, "SELECT v FROM t WHERE k = 0 FOR UPDATE"), [(after,)])
                     self.assertIn(after, (before, before + 1) if error else (before + 1,))
                     self.assertEqual(outcome(reader, "SELECT count(*), min(v), max(v) FROM t"), [(rows, after, after)])
 

@@ -334,11 +334,12 @@ class Kills(unittest.TestCase):
             wait_for("the stage", lambda: running.done() or is_due())
             kill()
             is_acknowledged = running.result()
-        # Waits for a commit that is still being applied.
-        with endpoint.wait_ready() as connection:
-            wait_for("the locks", lambda: outcome(connection, "DO $$ BEGIN LOCK t; END $$") == "DO")
         by_index, by_row = wait_for("the rows", read)
         self.assertEqual(by_index, by_row)
+        # The lock waits for a commit that is still being applied, which the first read must have shown.
+        with endpoint.wait_ready() as connection:
+            wait_for("the locks", lambda: outcome(connection, "DO $$ BEGIN LOCK t; END $$") == "DO")
+            self.assertEqual(outcome(connection, "SELECT n, count(*) FROM t GROUP BY n"), by_row)
         self.assertIn(by_row, [[(before + added, ROWS)] for added in ([1] if is_acknowledged else [0, 1])])
 
     def stages(self, client: Callable[[], Any], pid: Callable[[], int]) -> list[Callable[[], object]]:

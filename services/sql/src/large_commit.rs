@@ -2,7 +2,8 @@
 //!
 //! Writing its marker row commits it. From then on it *holds* the ranges that it changes. Nobody
 //! else writes to them, and a snapshot from that time reads them at the revision before the commit.
-//! Other ranges are unaffected. Deleting the marker, with the last part, makes it visible.
+//! Other ranges are unaffected. Deleting the marker, with the last part, makes it visible. After a
+//! crash or a failover, new snapshots wait for that.
 //!
 //! This is for a database with one store. In a distributed one, such a commit is
 //! [pending](crate::pending) instead, and readers wait for it.

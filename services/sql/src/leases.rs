@@ -65,6 +65,13 @@ impl Leases {
         Ok(lease)
     }
 
+    /// Whether `client` has exited or stalled, as far as a request of `requester` can tell.
+    pub(crate) fn is_gone(&self, client: u64, requester: u64, now: u64) -> bool {
+        let is_replaced = client != requester && node_of(client) == node_of(requester);
+        let lease = self.by_client.get(&client);
+        is_replaced || lease.is_none_or(|lease| lease.expires_ms <= now)
+    }
+
     /// Returns their clients.
     fn remove_expired(&mut self, now: u64) -> Vec<u64> {
         let is_expired = |_: &u64, lease: &mut Lease| lease.expires_ms <= now;

@@ -22,7 +22,7 @@ const PENDING_MAX: usize = 4096;
 /// The timestamp in the row of a transaction that is [`Phase::Logged`].
 const NO_TIMESTAMP: Timestamp = 0;
 /// The primary in the row of one that is [`Phase::Applying`], about which nobody needs to ask.
-const UNUSED_PRIMARY: u64 = 0;
+pub(crate) const UNUSED_PRIMARY: u64 = 0;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Phase {

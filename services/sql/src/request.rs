@@ -9,7 +9,7 @@ use crate::args::flag;
 use crate::large_commit::{self, LargeCommit};
 use crate::layout::{CATALOG, FORMAT, TransactionId, create_store, number};
 use crate::leases::expire_leases;
-use crate::pending::{Pending, Phase};
+use crate::pending::{Pending, Phase, UNUSED_PRIMARY};
 use crate::state::{load, state};
 use crate::timeline::{Visible, is_timestamp};
 use crate::{BATCH_KEYS_MAX, home};
@@ -166,6 +166,9 @@ impl Request {
     /// Prepares to read. The home store of a distributed database makes a new snapshot a timestamp,
     /// which all its stores understand.
     pub(crate) fn take_snapshot(&mut self, ctx: &mut Context<'_>) -> Result<()> {
+        if self.has_new_snapshot && !self.applying.is_empty() {
+            self.check_interrupted_commits(ctx)?;
+        }
         if self.has_new_snapshot && state(ctx).clock.is_some() {
             self.snapshot = home::issue_timestamp(ctx)?;
         }
@@ -177,6 +180,22 @@ impl Request {
         }
         // Every reply has the catalog version.
         self.check_pending(ctx, View::Snapshot, |pending| pending.writes_key(CATALOG))
+    }
+
+    /// Fails while a large commit is applied that has lost its epoch or its SQL process. Its
+    /// session may be checking whether it has committed, and would repeat it after a wrong answer.
+    fn check_interrupted_commits(&self, ctx: &mut Context<'_>) -> Result<()> {
+        let now = ctx.now();
+        let state = state(ctx);
+        let is_interrupted = |id: &TransactionId| {
+            !state.locks.contains(*id) || state.leases.is_gone(id.client, self.id.client, now)
+        };
+        let mut ids = self.applying.iter().map(|large| large.id);
+        match ids.find(is_interrupted) {
+            // Its outcome is known, so it needs no primary and never gets old enough to resolve.
+            Some(id) => Err(self.pending_error(ctx, id, UNUSED_PRIMARY, 0)),
+            None => Ok(()),
+        }
     }
 
     /// Fails if a commit that `overlaps` the read must be finished first.
@@ -212,7 +231,6 @@ impl Request {
     /// `PENDING snapshot client transaction primary age`, for a transaction that is pending. The
     /// client waits for it or [resolves](crate::recovery) it, and then repeats its request.
     pub(crate) fn blocked_by(&self, ctx: &mut Context<'_>, id: TransactionId) -> Error {
-        ctx.skip_wal_wait();
         let now = ctx.now();
         let pending = &state(ctx).pending[id];
         let age_ms = match pending.phase {
@@ -220,9 +238,21 @@ impl Request {
             Phase::Applying(_) => 0,
             Phase::Marked | Phase::Logged => now.abs_diff(pending.prepared_ms),
         };
+        let primary = pending.primary;
+        self.pending_error(ctx, id, primary, age_ms)
+    }
+
+    fn pending_error(
+        &self,
+        ctx: &mut Context<'_>,
+        id: TransactionId,
+        primary: u64,
+        age_ms: u64,
+    ) -> Error {
+        ctx.skip_wal_wait();
         let fields = format!(
-            "{} {} {} {} {age_ms}",
-            self.snapshot, id.client, id.number, pending.primary
+            "{} {} {} {primary} {age_ms}",
+            self.snapshot, id.client, id.number
         );
         self.obstacle.set(Some(id));
         Error::new(PENDING_ERROR, fields)

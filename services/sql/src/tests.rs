@@ -314,10 +314,12 @@ fn a_large_commit_is_atomic_across_restarts() {
     }
     assert_eq!(step(&mut stores, &line(1, 0, "commit BLOCK 0 1 5")), "0");
     let mut slices = 0;
-    while step(&mut stores, &line(1, 0, "get 1 k0 k4")) == "[nil nil]" {
+    assert_eq!(step(&mut stores, &line(1, 0, "get 1 k0 k4")), "[nil nil]");
+    while step(&mut stores, &line(1, 0, "get 1 k0 k4")) != "[1 1]" {
         let snapshot = stores.snapshot(|_| true);
         stores.clear();
         snapshot.for_each(|(id, chunk)| stores.load(&id, &chunk).unwrap());
+        assert_eq!(step(&mut stores, &line(2, 0, "get 0 k0 k4")), "PENDING");
         assert_eq!(
             step(&mut stores, &line(2, 0, "lock BLOCK 0 0 0 UPDATE WAIT k4")),
             "nil"
@@ -328,14 +330,9 @@ fn a_large_commit_is_atomic_across_restarts() {
         );
         stores.maintain(1);
         slices += 1;
+        assert!(slices <= 5);
     }
-    assert_eq!(
-        (
-            step(&mut stores, &line(1, 0, "get 1 k0 k4")).as_str(),
-            slices
-        ),
-        ("[1 1]", 5)
-    );
+    assert_eq!(slices, 5);
 }
 
 /// Commits `PUT k0 1` to `PUT k4 1` as a large transaction that holds `k` to `l`, and applies the
@@ -378,6 +375,16 @@ fn finish_commits(stores: &mut Stores) {
     while stores.due().is_some_and(|due| due <= 1) {
         stores.maintain(1);
     }
+}
+
+#[test]
+fn a_restarted_process_does_not_read_before_its_predecessors_large_commit() {
+    let mut stores = begin_large_commit("TRACKED");
+    let successor = (1u64 << 32) + 1;
+    let read = format!("sql.get db {successor} 1 0 0 0 0 k0 k4");
+    assert_eq!(step(&mut stores, &read), "PENDING");
+    finish_commits(&mut stores);
+    assert_eq!(step(&mut stores, &read), "[1 1]");
 }
 
 #[test]
