@@ -308,6 +308,14 @@ class Programs(unittest.TestCase):
             # The first predictions are not trusted yet.
             self.assertTrue(any(are_predicted() for _ in range(5)))
 
+    def test_drivers_can_recognize_a_changed_result_type(self) -> None:
+        for connection in (self.theirs, self.ours):
+            connection.execute("PREPARE visits AS SELECT * FROM visit")
+            connection.execute("ALTER TABLE visit ADD note text")
+            with self.assertRaises(psycopg.errors.FeatureNotSupported) as raised:
+                connection.execute("EXECUTE visits")
+            self.assertEqual(raised.exception.diag.source_function, "RevalidateCachedQuery")
+
     def test_an_unnamed_statement_is_described_as_it_is_now(self) -> None:
         messages = [parse("SELECT * FROM visit WHERE page = $1"), bind(b"1.5"), message("D", b"P", ""), execute(), SYNC]
         changes = [

@@ -225,7 +225,8 @@ impl Wire {
         ];
         let fields = b"SVCMDHPWstcn"
             .iter()
-            .zip(required.into_iter().chain(optional.map(Option::as_deref)));
+            .zip(required.into_iter().chain(optional.map(Option::as_deref)))
+            .chain([(&b'R', error.routine())]);
         let shorten =
             |text: &str| text[..text.floor_char_boundary(ERROR_FIELD_BYTES_MAX)].replace('\0', " ");
         let fields = fields

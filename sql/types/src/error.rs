@@ -17,6 +17,7 @@ pub struct Error(Box<Details>);
 struct Details {
     fields: ErrorFields,
     is_missing_feature: bool,
+    routine: Option<&'static str>,
 }
 
 /// The fields of an `ErrorResponse` message.
@@ -65,6 +66,7 @@ impl Error {
         Self(Box::new(Details {
             fields,
             is_missing_feature: false,
+            routine: None,
         }))
     }
 
@@ -83,6 +85,19 @@ impl Error {
     #[doc(hidden)]
     pub fn is_missing_feature(&self) -> bool {
         self.0.is_missing_feature
+    }
+
+    /// Names the function that raises this error in PostgreSQL, for drivers that test for it.
+    #[doc(hidden)]
+    pub fn with_routine(mut self, routine: &'static str) -> Self {
+        self.0.routine = Some(routine);
+        self
+    }
+
+    /// See [`Self::with_routine`].
+    #[doc(hidden)]
+    pub fn routine(&self) -> Option<&'static str> {
+        self.0.routine
     }
 
     /// Reports a bug in the server.

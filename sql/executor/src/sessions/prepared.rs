@@ -201,11 +201,14 @@ impl Source {
                             .iter()
                             .map(signature)
                             .eq(actual.iter().map(signature));
-                    ensure!(
-                        is_same,
-                        FEATURE_NOT_SUPPORTED,
-                        "cached plan must not change result type"
-                    );
+                    if !is_same {
+                        let error = error!(
+                            FEATURE_NOT_SUPPORTED,
+                            "cached plan must not change result type"
+                        );
+                        // Drivers recognize it by this name, and prepare the statement again.
+                        return Err(error.with_routine("RevalidateCachedQuery"));
+                    }
                 }
                 Ok((plan, values.clone()))
             }
