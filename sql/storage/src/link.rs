@@ -421,7 +421,7 @@ fn translate(error: &str) -> Error {
         Code::Deadlock => sqlstate::DEADLOCK_DETECTED,
         Code::NoWait => sqlstate::LOCK_NOT_AVAILABLE,
         Code::TooLarge => sqlstate::PROGRAM_LIMIT_EXCEEDED,
-        Code::OutOfMemory => sqlstate::OUT_OF_MEMORY,
+        Code::OutOfMemory => return storage_full(message),
         Code::Misconf => sqlstate::DISK_FULL,
         Code::ReadOnly => sqlstate::READ_ONLY_SQL_TRANSACTION,
         Code::WrongPass | Code::NoAuth => sqlstate::INVALID_PASSWORD,
@@ -434,6 +434,14 @@ fn translate(error: &str) -> Error {
 /// Whether the engine lacks a `GATEWAY SQL` request, as release 0.2.0 does for the newer ones.
 pub(crate) fn is_unknown_request(error: &Error) -> bool {
     *error == translate(&ServerError::Syntax.to_string())
+}
+
+fn storage_full(cause: &str) -> Error {
+    Error::new(sqlstate::OUT_OF_MEMORY, cause).with_hint(
+        "Tables must fit in maxmemory and disk-limit, and in any quota of namespace 0. A \
+         transaction needs space for its writes beside the old rows. Raise one of those limits, \
+         or delete data.",
+    )
 }
 
 fn snapshot_too_old() -> Error {

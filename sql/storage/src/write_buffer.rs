@@ -88,7 +88,7 @@ pub(crate) fn check_key(key: &[u8]) -> Result<()> {
 
 pub(crate) fn check_sizes(key: &[u8], value: &[u8]) -> Result<()> {
     check_key(key)?;
-    check_size("row", value.len(), VALUE_BYTES_MAX)
+    check_size("row or definition", value.len(), VALUE_BYTES_MAX)
 }
 
 fn check_size(what: &str, size: usize, max: usize) -> Result<()> {
