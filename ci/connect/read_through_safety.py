@@ -103,7 +103,8 @@ def a_directory_that_returns_serves_no_old_value() -> None:
     database = Sqlite()
     root = Path(database.folder.name)
     for directory, value in (("real", 1), ("empty", 2)):
-        with corewheel("--dir", str(root / directory), durable=False) as server, ReadThrough(database, server) as sink:
+        flags = ["--dir", str(root / directory), "--read-through-prefixes", "k:"]
+        with corewheel(*flags, durable=False) as server, ReadThrough(database, server) as sink:
             assert wait_for("the row", lambda: call(server, "INCR", "k:balance")) == value  # noqa: B023
             sink.wait_equal(server)
     with corewheel("--dir", str(root / "real"), durable=False) as server:

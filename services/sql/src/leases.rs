@@ -65,7 +65,7 @@ impl Leases {
         Ok(lease)
     }
 
-    /// Whether `client` has exited or stalled, as far as a request of `requester` can tell.
+    /// Whether `client` has stalled or exited. A request comes from `requester`.
     pub(crate) fn is_gone(&self, client: u64, requester: u64, now: u64) -> bool {
         let is_replaced = client != requester && node_of(client) == node_of(requester);
         let lease = self.by_client.get(&client);
