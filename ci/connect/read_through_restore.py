@@ -82,6 +82,25 @@ def discarded_keys_never_reach_the_table() -> None:
         assert rows(database) == stored and call(server, "DBSIZE") == 0
 
 
+def discarded_keys_come_back_beside_other_sinks() -> None:
+    """Another sink keeps the namespace's change index in use. If it covers the keys, it also retains their deletions."""
+    for other_prefix in (None, "other:", "k:"):
+        database = Sqlite()
+        with cache(database) as (server, sink):
+            if other_prefix:
+                call(server, "SINK", "CREATE", "stopped", other_prefix)
+            call(server, "MSET", "k:early", 1, "k:late", 2)
+            sink.wait_equal(server)
+            sink.stop()
+            stored = rows(database)
+            connect("sink", database, server, *RESET)
+            assert "TRYAGAIN" in error_of(server, "GET", "k:early")
+            connect("sink", database, server, *SINK, "--once")
+            assert rows(database) == stored
+            sink.start()
+            assert wait_for("the rows", lambda: call(server, "MGET", "k:early", "k:late")) == [b"1", b"2"]
+
+
 def only_force_drops_the_sink() -> None:
     database, imported = Sqlite(), Sqlite()
     with corewheel() as origin:
@@ -123,5 +142,5 @@ def an_idle_dead_connector_is_reported() -> None:
 
 
 if __name__ == "__main__":
-    restores = [a_restore_continues_from_the_table, discarded_keys_never_reach_the_table]
+    restores = [a_restore_continues_from_the_table, discarded_keys_never_reach_the_table, discarded_keys_come_back_beside_other_sinks]
     run_functions([*restores, only_force_drops_the_sink, an_idle_dead_connector_is_reported])

@@ -109,7 +109,8 @@ def a_directory_that_returns_serves_no_old_value() -> None:
             sink.wait_equal(server)
     with corewheel("--dir", str(root / "real"), durable=False) as server:
         assert "--discard-keys" in connect("sink", database, server, *SINK, "--once", status=1)
-        wait_for("the fence", lambda: "suspended" in str(pipeline(server, [["GET", "k:balance"]])))
+        with server.client() as client:
+            wait_for("the fence", lambda: isinstance(client.call("GET", "k:balance"), resp.Error))
         assert_fenced(server, "suspended")
         connect("sink", database, server, *SINK, "--reset", "--discard-keys")
         with ReadThrough(database, server):

@@ -14,7 +14,7 @@ use super::rows::{
     stored_definition,
 };
 use super::version::{Route, Version, sequence_at};
-use super::{Definition, Keys, Write};
+use super::{Definition, Keys, Sink, Write};
 use crate::key::{Db, Key, KeySeed, PartitionId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -255,6 +255,11 @@ impl Partition<'_> {
         if self.state.definition_version == definition.version {
             return;
         }
+        for sink in definition.read_through_sinks() {
+            if self.predates(sink.id) {
+                self.set_progress(sink.id, self.progress(sink.id));
+            }
+        }
         self.state.definition_version = definition.version;
 
         let is_unrelated = |stored: Definition| {
@@ -286,11 +291,29 @@ impl Partition<'_> {
 // Consumers.
 impl Partition<'_> {
     pub(super) fn progress(&self, consumer: u64) -> Progress {
-        self.state
-            .progress
-            .get(&consumer)
-            .copied()
-            .unwrap_or_default()
+        match self.state.progress.get(&consumer) {
+            Some(progress) => *progress,
+            None => self.initial_progress(consumer),
+        }
+    }
+
+    /// A new read-through sink starts after the changes that the index already has. Its table is
+    /// the authority for keys that are not in memory, and must not get the deletions of a reset.
+    #[cold]
+    fn initial_progress(&self, consumer: u64) -> Progress {
+        let mut progress = Progress::default();
+        let mut sinks = self.definition.read_through_sinks();
+        if self.predates(consumer) && sinks.any(|sink| sink.id == consumer) {
+            progress.acknowledged.sequence = self.state.clock;
+            progress.stable = self.state.clock;
+        }
+        progress
+    }
+
+    /// Whether the index was last written before a consumer was created. Its ID is the version of
+    /// the definition that has added it.
+    fn predates(&self, consumer: u64) -> bool {
+        self.has_stored_definition() && self.state.definition_version < consumer
     }
 
     pub(super) fn set_progress(&mut self, consumer: u64, progress: Progress) {
@@ -329,11 +352,20 @@ impl Partition<'_> {
         let positions = self
             .sinks_for(key.bytes)
             .map(|progress| progress.acknowledged.sequence);
-        positions.min().is_some_and(|acknowledged| {
-            let whole = self.change_of(key);
-            whole.is_some_and(|change| change.sequence > acknowledged)
-                || self.state.parts.has_after(key.hash, acknowledged)
-        })
+        positions
+            .min()
+            .is_some_and(|acknowledged| self.has_change_after(key, acknowledged))
+    }
+
+    /// Whether this sink lacks the key's value.
+    pub(crate) fn is_unsent_to(&self, sink: &Sink, key: &Key<'_>) -> bool {
+        self.has_change_after(key, self.progress(sink.id).acknowledged.sequence)
+    }
+
+    fn has_change_after(&self, key: &Key<'_>, sequence: u64) -> bool {
+        let whole = self.change_of(key);
+        whole.is_some_and(|change| change.sequence > sequence)
+            || self.state.parts.has_after(key.hash, sequence)
     }
 }
 

@@ -173,14 +173,19 @@ impl Shard {
         }
         let sink = sources.sink_of(db, name).expect("checked above").clone();
         let load = sources.load_of(db, name);
+        let key = self.key(name);
+        let id = key.partition();
+        let is_changed = self.change_index().is_counter_or_captured(db, &key)
+            || self.with_index(db, id, now, |partition, _| {
+                partition.is_unsent_to(&sink, &key)
+            });
         // Such a key is never evicted, so it was deleted or has expired.
-        if self.is_needed_by_change_index(db, name, now) {
+        if is_changed {
             return Presence::Known;
         }
         if let Some(presence) = load {
             return presence;
         }
-        let id = self.key(name).partition();
         let unsent = self.with_index(db, id, now, |partition, _| {
             partition.unsent_for(&sink, name)
         });
