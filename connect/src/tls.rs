@@ -96,6 +96,7 @@ impl TlsFiles {
         if roots.is_empty() && verify != Verify::Nothing {
             return Err(Error::Usage("no usable CA certificate found".into()));
         }
+        #[allow(deprecated, reason = "aws-lc-rs takes minutes longer to build")]
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let verifier = Arc::new(Verifier {
             verify,

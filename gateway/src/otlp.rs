@@ -38,6 +38,7 @@ impl Exporter {
     /// Logs the reason if there can be none.
     pub(crate) fn new(signal: &'static str, url: String) -> Option<Exporter> {
         // A provider may already be installed.
+        #[allow(deprecated, reason = "aws-lc-rs takes minutes longer to build")]
         let _ = rustls::crypto::ring::default_provider().install_default();
         let mut builder = reqwest::Client::builder()
             .timeout(EXPORT_TIMEOUT)

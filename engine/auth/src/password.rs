@@ -105,8 +105,8 @@ impl Password {
         if text.len() != 2 * hash.len() {
             return None;
         }
-        for (byte, pair) in hash.iter_mut().zip(text.chunks_exact(2)) {
-            *byte = digit(pair[0])? << 4 | digit(pair[1])?;
+        for (byte, &[high, low]) in hash.iter_mut().zip(text.as_chunks().0) {
+            *byte = digit(high)? << 4 | digit(low)?;
         }
         Some(Password::Sha256(hash))
     }

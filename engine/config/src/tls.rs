@@ -139,6 +139,7 @@ impl TlsSettings {
         let (Some(cert_file), Some(key_file)) = (&self.cert_file, &self.key_file) else {
             return Ok(None);
         };
+        #[allow(deprecated, reason = "aws-lc-rs takes minutes longer to build")]
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let builder = ServerConfig::builder_with_provider(provider.clone())
             .with_protocol_versions(&self.versions())

@@ -80,8 +80,7 @@ fn read_settings(
             }
             Event::End(element) => {
                 if depth == 2 {
-                    let name =
-                        canonical_name(&String::from_utf8_lossy(element.local_name().as_ref()));
+                    let name = canonical_name(element.local_name().as_ref());
                     if settings.contains_key(&name) && !LISTS.contains(&name.as_str()) {
                         return Err(format!("{name} is given twice").into());
                     }
@@ -93,12 +92,12 @@ fn read_settings(
                 depth -= 1;
             }
             Event::Text(text) if depth < 2 && text.trim_ascii().is_empty() => {}
-            Event::Text(text) => value += &text.xml10_content()?,
-            Event::CData(text) => value += &text.xml10_content()?,
+            Event::Text(text) => value += &text.xml10_content(),
+            Event::CData(text) => value += &text.xml10_content(),
             Event::GeneralRef(reference) => match reference.resolve_char_ref()? {
                 Some(character) => value.push(character),
                 None => {
-                    value += resolve_predefined_entity(&reference.decode()?)
+                    value += resolve_predefined_entity(&reference)
                         .ok_or("unknown entity; write & as &amp;")?
                 }
             },
@@ -113,8 +112,8 @@ fn read_settings(
     }
 }
 
-fn is_about_schema(attribute: &[u8]) -> bool {
-    attribute == b"xmlns" || attribute.contains(&b':')
+fn is_about_schema(attribute: &str) -> bool {
+    attribute == "xmlns" || attribute.contains(':')
 }
 
 #[cfg(test)]

@@ -86,6 +86,7 @@ impl TlsOptions {
         &self,
         versions: &[&'static SupportedProtocolVersion],
     ) -> Result<TlsConfig, TlsError> {
+        #[allow(deprecated, reason = "aws-lc-rs takes minutes longer to build")]
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let verifier = Arc::new(self.verifier(provider.signature_verification_algorithms)?);
         let builder =

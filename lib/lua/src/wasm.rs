@@ -47,7 +47,7 @@ impl WasmMemory {
 impl Budget for WasmMemory {
     fn try_take(&self, bytes: usize) -> bool {
         self.used_bytes
-            .fetch_update(Relaxed, Relaxed, |used| {
+            .try_update(Relaxed, Relaxed, |used| {
                 Some(used + bytes).filter(|used| *used <= self.bytes_max)
             })
             .is_ok()

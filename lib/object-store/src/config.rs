@@ -137,6 +137,7 @@ fn build_store(
     retry: RetryConfig,
 ) -> Result<Arc<dyn Store>, StoreError> {
     // This fails only if the provider is already installed.
+    #[allow(deprecated, reason = "aws-lc-rs takes minutes longer to build")]
     let _ = rustls::crypto::ring::default_provider().install_default();
     let variable = |name: &str| format!("{}_{name}", provider.prefix());
     // `object_store` parses these two itself, but its error does not name the variable.

@@ -264,7 +264,7 @@ impl Instance {
             }
             Request::Command { fails_on_error } => *fails_on_error,
         };
-        let args: SmallVec<[&[u8]; 8]> = state
+        let args: SmallVec<&[u8], 8> = state
             .command
             .iter()
             .map(|range| &memory[range.clone()])

@@ -53,7 +53,7 @@ impl QueueBudget {
             (used + message.len() <= BROADCAST_BYTES_MAX)
                 .then_some(used + message.len() + Self::MESSAGE_OVERHEAD)
         };
-        self.0.fetch_update(Relaxed, Relaxed, add).is_ok()
+        self.0.try_update(Relaxed, Relaxed, add).is_ok()
     }
 
     pub(crate) fn release(&self, message: &[u8]) {

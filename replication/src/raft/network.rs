@@ -105,6 +105,7 @@ impl Client {
     /// openraft sends the next heartbeat only after this returns, so the wait is limited to one
     /// interval. On a slower network, openraft gets the answer to an earlier heartbeat. That is
     /// safe because the lease does not use openraft's timestamps.
+    #[allow(clippy::result_large_err, reason = "openraft defines the error")]
     async fn heartbeat(&mut self, append: Append) -> Answer {
         let previous = log_id(append.previous);
         self.heartbeats
@@ -123,6 +124,7 @@ impl Client {
         }
     }
 
+    #[allow(clippy::result_large_err, reason = "openraft defines the error")]
     async fn request_vote(
         &self,
         request: VoteRequest<Types>,

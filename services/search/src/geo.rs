@@ -138,7 +138,8 @@ impl Circle {
         let south = band(latitude - height);
         let north = band(latitude + height);
         if north - south >= BANDS_MAX || latitude.abs() + height >= 89.0 {
-            return vec![key(south, -180.0)..=key(north, 180.0)];
+            let all_longitudes = key(south, -180.0)..=key(north, 180.0);
+            return vec![all_longitudes];
         }
         let width = (height.to_radians().sin() / latitude.to_radians().cos())
             .asin()

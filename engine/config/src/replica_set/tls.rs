@@ -64,6 +64,7 @@ fn modified(files: &Files) -> Modified {
 }
 
 fn load([cert, key, ca]: &Files) -> Result<Configs, Box<dyn Error>> {
+    #[allow(deprecated, reason = "aws-lc-rs takes minutes longer to build")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let identity = load_identity(cert, key)?;
     let roots = Arc::new(load_roots(ca)?);

@@ -53,7 +53,7 @@ impl Destination {
     pub(super) fn take_opening(&self) -> bool {
         let take = |count: u32| count.checked_sub(1);
         self.openings
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, take)
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, take)
             .is_ok()
     }
 }

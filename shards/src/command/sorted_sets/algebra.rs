@@ -164,8 +164,8 @@ impl Options {
         while index < call.args.len() {
             let left = call.args.len() - index;
             if combines && left > keys && call.arg_is(index, "WEIGHTS") {
-                for at in 0..keys {
-                    options.weights[at] =
+                for (at, weight) in options.weights.iter_mut().enumerate() {
+                    *weight =
                         call.fraction_at(index + 1 + at, "ERR weight value is not a float")?;
                 }
                 index += keys;

@@ -28,7 +28,7 @@ pub(super) fn index_impls<'a>(printer: &Printer<'a>) -> Impls<'a> {
             .or_else(|| {
                 printer.mentioned.take();
                 scope.ty(&block.self_ty);
-                block.trait_.as_ref().map(|(_, path, _)| scope.path(path));
+                block.trait_.as_ref().map(|(path, _)| scope.path(path));
                 printer.mentioned.take().first().map(|(id, _)| *id)
             });
         if let Some(owner) = owner {
@@ -234,7 +234,7 @@ impl Members<'_> {
         scope
             .params
             .insert("Self".to_string(), scope.ty(&block.self_ty));
-        if let Some((_, path, _)) = &block.trait_ {
+        if let Some((path, _)) = &block.trait_ {
             let Some(header) = self
                 .if_nameable(|| scope.path(path))
                 .filter(|header| header != "Drop")

@@ -101,7 +101,7 @@ impl Scope<'_> {
                     .find(|param| param.ident == name)?
                     .default
                     .as_ref()
-                    .map(|ty| self.ty(ty))
+                    .map(|(_, ty)| self.ty(ty))
             };
             let value = args
                 .get(index)
@@ -113,24 +113,33 @@ impl Scope<'_> {
         self
     }
 
+    fn receiver(&self, receiver: &syn::Receiver) -> String {
+        let ty: Type = match &receiver.kind {
+            syn::ReceiverKind::Reference(_, lifetime, mutability) => {
+                syn::parse_quote!(& #lifetime #mutability Self)
+            }
+            syn::ReceiverKind::Typed(_, ty) => (**ty).clone(),
+            _ => syn::parse_quote!(Self),
+        };
+        let printed = self.ty(&ty);
+        match printed.strip_suffix(self.params.get("Self").map_or("Self", String::as_str)) {
+            Some(reference) => format!("{reference}self"),
+            None => format!("self: {printed}"),
+        }
+    }
+
     /// `outer` holds the bounds of the impl block.
     pub(super) fn function(&self, sig: &Signature, outer: &BTreeSet<String>) -> String {
         let params = placeholders(&sig.generics, 'U');
         let scope = self.clone().bind(&sig.generics, &params);
         let inputs = sig.inputs.iter().map(|input| match input {
-            FnArg::Receiver(receiver) => match scope
-                .ty(&receiver.ty)
-                .strip_suffix(scope.params.get("Self").map_or("Self", String::as_str))
-            {
-                Some(reference) => format!("{reference}self"),
-                None => format!("self: {}", scope.ty(&receiver.ty)),
-            },
+            FnArg::Receiver(receiver) => scope.receiver(receiver),
             FnArg::Typed(input) => scope.ty(&input.ty),
         });
         let qualifiers = [
             sig.constness.map(|_| "const "),
             sig.asyncness.map(|_| "async "),
-            sig.unsafety.map(|_| "unsafe "),
+            matches!(sig.safety, syn::Safety::Unsafe(_)).then_some("unsafe "),
         ];
         let qualifiers: String = qualifiers.into_iter().flatten().collect();
         let bounds = where_clause(&(&scope.predicates(&sig.generics) | outer));
@@ -174,7 +183,7 @@ impl Scope<'_> {
     ) -> Vec<String> {
         let printed = bounds.into_iter().filter_map(|bound| match bound {
             TypeParamBound::Trait(bound) => {
-                Some(bound.modifier.to_token_stream().to_string() + &self.path(&bound.path))
+                Some(bound.maybe.to_token_stream().to_string() + &self.path(&bound.path))
             }
             TypeParamBound::Lifetime(lifetime) if lifetime.ident == "static" => {
                 Some(lifetime.to_string())
@@ -208,7 +217,7 @@ impl Scope<'_> {
             }
             Type::Ptr(pointer) => format!(
                 "*{} {}",
-                pointer.mutability.map_or("const", |_| "mut"),
+                pointer.mutability.to_token_stream(),
                 self.ty(&pointer.elem)
             ),
             Type::Slice(slice) => format!("[{}]", self.ty(&slice.elem)),
@@ -221,7 +230,7 @@ impl Scope<'_> {
             Type::Group(group) => self.ty(&group.elem),
             Type::ImplTrait(bounds) => format!("impl {}", self.bounds(&bounds.bounds).join(" + ")),
             Type::TraitObject(bounds) => format!("dyn {}", self.bounds(&bounds.bounds).join(" + ")),
-            Type::BareFn(function) => {
+            Type::FnPtr(function) => {
                 let inputs = function.inputs.iter().map(|input| self.ty(&input.ty));
                 format!(
                     "{}fn{}",
@@ -256,7 +265,10 @@ impl Scope<'_> {
         };
         match path.segments.last().map(|last| &last.arguments) {
             Some(PathArguments::Parenthesized(call)) => {
-                name + &self.call(call.inputs.iter().map(|ty| self.ty(ty)), &call.output)
+                name + &self.call(
+                    call.inputs.iter().map(|input| self.ty(&input.ty)),
+                    &call.output,
+                )
             }
             _ => name + &angled(&[args, constraints].concat()),
         }
@@ -266,7 +278,10 @@ impl Scope<'_> {
         if let Type::Group(group) = ty {
             return self.instance(&group.elem);
         }
-        let Type::Path(syn::TypePath { qself: None, path }) = ty else {
+        let Type::Path(syn::TypePath {
+            qself: None, path, ..
+        }) = ty
+        else {
             return None;
         };
         let segments = segments(path);
