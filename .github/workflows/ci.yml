@@ -49,7 +49,7 @@ jobs:
           - name: packages
             sections: packages
           - name: arm
-            sections: arm oldest_rust
+            sections: arm
           - name: distributed-sql
             sections: distributed_sql
           - name: coverage

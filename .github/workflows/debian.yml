@@ -39,7 +39,7 @@ jobs:
     timeout-minutes: 300
     container:
       # Pinned, because a new Rust release adds lints.
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # --privileged allows io_uring, mounts and network namespaces. --init reaps the children of killed servers.
       options: --privileged --init --ulimit memlock=-1
       # Loop devices that are created after the container starts appear only in the host's /dev.
@@ -54,7 +54,7 @@ jobs:
       # Debian 12 has Node.js 18, which is too old for the TypeScript SDK.
       - uses: actions/setup-node@v6
         with:
-          node-version: 20
+          node-version: 26
           package-manager-cache: false
       - uses: mamba-org/setup-micromamba@v2
         with:

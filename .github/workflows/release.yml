@@ -161,7 +161,7 @@ jobs:
       - uses: ./.github/actions/release-files
       # Trusted publishing needs npm 11.5.1.
       - uses: actions/setup-node@v6
-        with: {node-version: 24, registry-url: "https://registry.npmjs.org", package-manager-cache: false}
+        with: {node-version: 26, registry-url: "https://registry.npmjs.org", package-manager-cache: false}
       - run: python3 -m package.publish "$RELEASE" npm --registry-url https://registry.npmjs.org
 
   crate:
@@ -169,7 +169,7 @@ jobs:
     needs: assemble
     runs-on: ubuntu-24.04
     # As in debian.yml, because only the Cargo that built the crate is sure to reproduce it.
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     timeout-minutes: 30
     environment: release
     permissions:

@@ -35,7 +35,6 @@ def jobs() -> list[Job]:
         *deployment(server),
         *packages(server),
         arm(),
-        *oldest_rust(),
         coverage(),
     ]
     # Many of these load the whole machine, or use fixed ports and network namespaces.
@@ -230,7 +229,7 @@ def deployment(server: Job) -> list[Job]:
     needs = (server, builds.sql_program(), tools.PEERS)
     azurite = tools.tool(
         "azurite",
-        'npm install --silent --no-audit --no-fund --prefix "$TOOLS/azurite" azurite@3.35.0',
+        'npm install --silent --no-audit --no-fund --prefix "$TOOLS/azurite" azurite@3.38.0',
         needs=(tools.NODE, tools.python("clouds", "azure-storage-blob==12.26.0")),
         provides='PATH="$TOOLS/azurite/node_modules/.bin:$PATH"',
     )
@@ -265,16 +264,6 @@ def packages(server: Job) -> list[Job]:
 def arm() -> Job:
     built = builds.build("arm/build", "bash ci/package/arm build")
     return Job("arm/smoke", "bash ci/package/arm test", (built, tools.PEERS))
-
-
-def oldest_rust() -> list[Job]:
-    check = "bash ci/package/oldest_rust"
-    return [
-        Job("oldest_rust/server", f"{check} .", (tools.BASICS,)),
-        Job("oldest_rust/sdk", f"{check} sdk/rust", (tools.BASICS,)),
-        Job("oldest_rust/connect", f"{check} connect", (tools.BASICS,)),
-        Job("oldest_rust/sql", f"{check} sql", (tools.LIBCLANG,)),
-    ]
 
 
 def coverage() -> Job:

@@ -63,8 +63,8 @@ impl Proof {
     pub fn read(header: &str) -> Option<Proof> {
         let (scheme, word) = header.split_once(' ')?;
         if scheme.eq_ignore_ascii_case("bearer") {
-            return Some(Proof::Token(Zeroizing::new(word.trim().to_owned())))
-                .filter(|_| !word.trim().is_empty());
+            let token = word.trim();
+            return (!token.is_empty()).then(|| Proof::Token(Zeroizing::new(token.to_owned())));
         }
         if !scheme.eq_ignore_ascii_case("basic") {
             return None;

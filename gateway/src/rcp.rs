@@ -178,7 +178,7 @@ impl Connection {
         let mut output = Vec::new();
         for message in messages {
             if self.session.uses_lines {
-                output.extend(message.bytes().chain([b'\n']));
+                output.extend(message.bytes().chain(*b"\n"));
             } else {
                 client::rcp::encode(message.as_bytes(), &mut output);
             }

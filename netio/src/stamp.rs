@@ -49,10 +49,8 @@ fn measure() -> Option<Scale> {
     use std::time::{Duration, Instant};
     const PERIOD: Duration = Duration::from_millis(2);
     // Leaf 0x8000_0007, EDX bit 8: invariant TSC. Check the highest extended leaf first.
-    // SAFETY: Every x86-64 processor has the instruction.
-    #[allow(unused_unsafe, reason = "it is unsafe in Rust 1.92")]
-    let cpuid = |leaf| unsafe { __cpuid(leaf) };
-    let invariant = cpuid(0x8000_0000).eax >= 0x8000_0007 && cpuid(0x8000_0007).edx & (1 << 8) != 0;
+    let invariant =
+        __cpuid(0x8000_0000).eax >= 0x8000_0007 && __cpuid(0x8000_0007).edx & (1 << 8) != 0;
     if !invariant {
         return None;
     }

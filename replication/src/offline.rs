@@ -213,8 +213,8 @@ impl Log {
 
     /// The first entries of `wanted`, or none if the log does not have them.
     fn read(&self, wanted: Range<u64>) -> Result<Vec<Entry>, Error> {
-        let extent = Some(wanted.start)
-            .filter(|_| !wanted.is_empty())
+        let extent = (!wanted.is_empty())
+            .then_some(wanted.start)
             .and_then(|index| self.recovered.index.find(index));
         extent.map_or(Ok(Vec::new()), |extent| {
             block_on(extent.read(&HostDisk::default(), &*self.codec, wanted))

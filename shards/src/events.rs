@@ -297,7 +297,7 @@ pub fn name_touches<'a>(
                 let is_new = fate == Fate::Made;
                 let is_trimmed = fate == Fate::Trimmed;
                 let has_ended_fields = fate == Fate::FieldsEnded;
-                let fate = Some(fate).filter(|_| !is_new && !is_trimmed && !has_ended_fields);
+                let fate = (!is_new && !is_trimmed && !has_ended_fields).then_some(fate);
                 match outcomes
                     .iter_mut()
                     .rev()

@@ -97,14 +97,18 @@ pub(crate) fn apply(state: &mut State, db: u16, args: &[&str]) -> Option<String>
             }
             ("HSET", pairs) => {
                 pairs
-                    .chunks_exact(2)
-                    .for_each(|pair| map.put(pair[0], pair[1]));
+                    .as_chunks::<2>()
+                    .0
+                    .iter()
+                    .for_each(|[field, value]| map.put(field, value));
                 map.0.len() - before
             }
             ("ZADD", pairs) => {
                 pairs
-                    .chunks_exact(2)
-                    .for_each(|pair| map.put(pair[1], pair[0]));
+                    .as_chunks::<2>()
+                    .0
+                    .iter()
+                    .for_each(|[score, member]| map.put(member, score));
                 map.0.len() - before
             }
             ("SMOVE", [other, member]) => {
@@ -189,7 +193,7 @@ pub fn render(shard: &Shard, db: Db, key: &[u8], now: u64) -> String {
             .iter()
             .map(|word| std::str::from_utf8(word).expect("text"))
             .collect();
-        let pairs = || args[2..].chunks_exact(2);
+        let pairs = || args[2..].as_chunks::<2>().0.iter();
         match args[0] {
             "RPUSH" => {
                 kind = "list";
@@ -201,11 +205,11 @@ pub fn render(shard: &Shard, db: Db, key: &[u8], now: u64) -> String {
             }
             "HSET" => {
                 kind = "hash";
-                pairs().for_each(|pair| map.put(pair[0], pair[1]));
+                pairs().for_each(|[field, value]| map.put(field, value));
             }
             "ZADD" => {
                 kind = "sorted";
-                pairs().for_each(|pair| map.put(pair[1], pair[0]));
+                pairs().for_each(|[score, member]| map.put(member, score));
             }
             _ => {}
         }

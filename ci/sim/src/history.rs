@@ -129,20 +129,22 @@ pub fn apply(state: &mut State, db: u16, args: &[String]) -> String {
                 .join(" ")
         ),
         ["MSET", pairs @ ..] => {
-            for pair in pairs.chunks_exact(2) {
-                state.insert(at(pair[0]), pair[1].to_owned());
+            for &[key, value] in pairs.as_chunks::<2>().0 {
+                state.insert(at(key), value.to_owned());
             }
             "+OK".to_owned()
         }
         ["MSETNX", pairs @ ..] => {
             if pairs
-                .chunks_exact(2)
-                .any(|pair| state.contains_key(&at(pair[0])))
+                .as_chunks::<2>()
+                .0
+                .iter()
+                .any(|&[key, _]| state.contains_key(&at(key)))
             {
                 return ":0".to_owned();
             }
-            for pair in pairs.chunks_exact(2) {
-                state.insert(at(pair[0]), pair[1].to_owned());
+            for &[key, value] in pairs.as_chunks::<2>().0 {
+                state.insert(at(key), value.to_owned());
             }
             ":1".to_owned()
         }

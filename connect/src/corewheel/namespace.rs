@@ -22,10 +22,9 @@ impl Settings {
             let leader = cluster.owner(partitions[0])?;
             let info = leader.call(&request)?;
             let option = |name| {
-                info.items()
-                    .chunks_exact(2)
-                    .find(|pair| pair[0].text() == name)
-                    .map_or("", |pair| pair[1].text())
+                let (pairs, _) = info.items().as_chunks();
+                let pair = pairs.iter().find(|[key, _]| key.text() == name);
+                pair.map_or("", |[_, value]| value.text())
             };
             settings.evicts |= wire::eviction::evicts(option("eviction"), || {
                 let memory = leader.call(&ArgList::of(&["INFO", "memory"]));

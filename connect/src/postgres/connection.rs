@@ -368,6 +368,6 @@ fn server_error(body: &ErrorResponseBody) -> Error {
         Some("22" | "23") => Error::InvalidValue,
         _ => Error::Fatal,
     };
-    let text: Vec<_> = [b'M', b'D', b'H'].into_iter().filter_map(field).collect();
+    let text: Vec<_> = (*b"MDH").into_iter().filter_map(field).collect();
     kind(format!("PostgreSQL: {} (SQLSTATE {code})", text.join("; ")))
 }

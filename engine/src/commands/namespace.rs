@@ -506,12 +506,10 @@ fn settings_from(args: Args<'_>, from: usize) -> Option<Vec<(String, String)>> {
         .iter_from(from)
         .map(|argument| String::from_utf8_lossy(argument).into_owned())
         .collect();
-    let pairs = arguments.chunks_exact(2);
-    pairs.remainder().is_empty().then(|| {
-        pairs
-            .map(|pair| (pair[0].clone(), pair[1].clone()))
-            .collect()
-    })
+    let (pairs, []) = arguments.as_chunks::<2>() else {
+        return None;
+    };
+    Some(pairs.iter().cloned().map(Into::into).collect())
 }
 
 impl<K: Kernel> CommandContext<'_, K> {

@@ -88,7 +88,7 @@ fn record_handshake<K: Kernel>(
 ) -> Result<(), String> {
     let arguments: Vec<&[u8]> = args.iter_from(1).collect();
     let mut handshake = ctx.handshake();
-    for pair in arguments.chunks_exact(2) {
+    for pair in arguments.as_chunks::<2>().0 {
         match pair[0].to_ascii_lowercase().as_slice() {
             b"listening-port" => {
                 let port = number::parse_u64(pair[1]).and_then(|port| u16::try_from(port).ok());

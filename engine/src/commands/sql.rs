@@ -155,18 +155,16 @@ pub(super) fn serve<K: Kernel>(
         }
         (b"CUSTOM", 4..) => {
             let arguments: Vec<_> = args.iter_from(3).map(String::from_utf8_lossy).collect();
-            ctx.shared()
-                .custom_metrics
-                .record(arguments[1..].chunks_exact(3).filter_map(|sample| {
-                    let library = format!("sql:{}", arguments[0]);
-                    let name = sample[1].to_string();
-                    Some(telemetry::custom::CustomSample {
-                        library,
-                        is_counter: sample[0] == "1",
-                        name,
-                        value: sample[2].parse().ok()?,
-                    })
-                }));
+            let (triples, _) = arguments[1..].as_chunks();
+            let samples = triples.iter().filter_map(|[is_counter, name, value]| {
+                Some(telemetry::custom::CustomSample {
+                    library: format!("sql:{}", arguments[0]),
+                    is_counter: is_counter == "1",
+                    name: name.to_string(),
+                    value: value.parse().ok()?,
+                })
+            });
+            ctx.shared().custom_metrics.record(samples);
             reply.ok();
         }
         (b"STATEMENTS", _) => record_statements(ctx, args, &mut reply),

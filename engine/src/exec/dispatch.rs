@@ -43,7 +43,7 @@ impl<K: Kernel> Core<K> {
     ) -> Option<Stalls> {
         self.timers.end_quiet();
         let conn = self.connection(id)?;
-        let command = Some(request.command).filter(|_| route != Route::Unresolved);
+        let command = (route != Route::Unresolved).then_some(request.command);
         if is_invalid_from_replica(conn, command) {
             tracing::warn!("a replica sent a command other than REPLCONF; connection closed");
             self.close(id);

@@ -521,7 +521,7 @@ impl<K: Kernel> Core<K> {
         }
         (
             left,
-            Some(end.ended_ns).filter(|_| !has_hooks && remote.is_some()),
+            (!has_hooks && remote.is_some()).then_some(end.ended_ns),
         )
     }
 

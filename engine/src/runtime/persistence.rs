@@ -146,7 +146,7 @@ impl<K: Kernel> Core<K> {
             && !compression.must_finish_before_serving(&self.executor.shard);
         let is_over = recovery.poll_ready(&mut persistence_context!(self), is_ready);
         let releases = delayed && !recovery.delays_requests();
-        self.recovery = Some(recovery).filter(|_| !is_over);
+        self.recovery = (!is_over).then_some(recovery);
         if is_over {
             self.compress_while_loading();
             if self.executor.shard.spills() {

@@ -499,7 +499,9 @@ fn field(report: &Value, name: &str) -> String {
         panic!("{report}")
     };
     let at = parts
-        .chunks_exact(2)
+        .as_chunks::<2>()
+        .0
+        .iter()
         .find(|pair| pair[0].text() == name)
         .unwrap_or_else(|| panic!("no {name} in {report}"));
     at[1].to_string()

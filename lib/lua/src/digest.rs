@@ -10,7 +10,9 @@ pub fn digest_of(text: &[u8]) -> Digest {
     const DIGITS: &[u8; 16] = b"0123456789abcdef";
     let mut digits = [0; 40];
     for (pair, byte) in digits
-        .chunks_exact_mut(2)
+        .as_chunks_mut::<2>()
+        .0
+        .iter_mut()
         .zip(digest(&SHA1_FOR_LEGACY_USE_ONLY, text).as_ref())
     {
         pair[0] = DIGITS[usize::from(byte >> 4)];

@@ -319,7 +319,8 @@ fn parse_ring(text: &str) -> Option<Vec<Vertex>> {
         let mut numbers = text
             .split_ascii_whitespace()
             .map(|number| parse_number(number.as_bytes()));
-        Some([numbers.next()??, numbers.next()??]).filter(|_| numbers.next().is_none())
+        let point = [numbers.next()??, numbers.next()??];
+        numbers.next().is_none().then_some(point)
     };
     text.trim()
         .strip_prefix('(')?

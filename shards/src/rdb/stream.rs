@@ -261,8 +261,10 @@ impl Decoded<'static> {
                 NodeLimits::default(),
                 *id,
                 fields
-                    .chunks_exact(2)
-                    .map(|pair| (&pair[0][..], &pair[1][..])),
+                    .as_chunks::<2>()
+                    .0
+                    .iter()
+                    .map(|[name, value]| (&name[..], &value[..])),
             );
         }
         Ok(Decoded::Collection {

@@ -220,8 +220,10 @@ fn check_model(session: &mut Session, model: &Model) {
     let text = String::from_utf8(reply).unwrap();
     let arguments: Vec<&str> = text.split("\r\n").skip(2).step_by(2).collect();
     arguments
-        .chunks_exact(2)
-        .for_each(|pair| assert!(pairs.insert(pair[0], pair[1]).is_none()));
+        .as_chunks::<2>()
+        .0
+        .iter()
+        .for_each(|&[field, value]| assert!(pairs.insert(field, value).is_none()));
     assert_eq!(
         pairs,
         model

@@ -213,7 +213,9 @@ fn scan_all(session: &mut Session) -> Vec<(i32, String)> {
         cursor = lines[2].into();
         seen.extend(
             lines[4..]
-                .chunks_exact(4)
+                .as_chunks::<4>()
+                .0
+                .iter()
                 .map(|pair| (pair[3].parse().unwrap(), pair[1].to_string())),
         );
         if cursor == "0" {

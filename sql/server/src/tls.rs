@@ -64,7 +64,6 @@ fn load(settings: &TlsSettings) -> Result<Option<Tls>, Box<dyn Error>> {
         reason = "ring lacks post-quantum key exchange, but gives the same cipher suites as the \
             engine"
     )]
-    #[allow(deprecated, reason = "aws-lc-rs takes minutes longer to build")]
     let provider = Arc::new(tokio_rustls::rustls::crypto::ring::default_provider());
     let verifier = match setting("tls-auth-clients") {
         "no" => WebPkiClientVerifier::no_client_auth(),

@@ -156,8 +156,8 @@ fn formats_round_trip_and_reject_damage() {
             let mut second = &row[..];
             skip_value(&mut second).unwrap();
             // Text search values have a binary format only for output.
-            let from_binary = Some(Datum::from_binary(&binary, ty))
-                .filter(|_| !matches!(ty, Type::TsVector | Type::TsQuery));
+            let has_binary_input = !matches!(ty, Type::TsVector | Type::TsQuery);
+            let from_binary = has_binary_input.then_some(Datum::from_binary(&binary, ty));
             for copy in [
                 Datum::from_text(&text, ty, &DefaultEnv),
                 decode_row(second).map(|row| row[0].clone()),

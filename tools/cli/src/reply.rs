@@ -35,8 +35,10 @@ pub(crate) fn number(value: &Value) -> Option<i64> {
 /// Keys and values of a map.
 pub(crate) fn pairs(value: &Value) -> impl Iterator<Item = (String, &Value)> {
     parts(value)
-        .chunks_exact(2)
-        .filter_map(|pair| Some((text(&pair[0])?, &pair[1])))
+        .as_chunks::<2>()
+        .0
+        .iter()
+        .filter_map(|[key, value]| Some((text(key)?, value)))
 }
 
 /// Looks up a key in a map.

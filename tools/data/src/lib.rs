@@ -179,8 +179,10 @@ pub fn running_settings(
         }
     };
     Ok(words
-        .chunks_exact(2)
-        .map(|pair| (text(&pair[0]), text(&pair[1])))
+        .as_chunks::<2>()
+        .0
+        .iter()
+        .map(|[name, value]| (text(name), text(value)))
         .collect())
 }
 

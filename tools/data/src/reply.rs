@@ -20,7 +20,9 @@ pub(crate) fn text(reply: &Answer) -> Option<&[u8]> {
 
 /// The value of `name` in an array of names and values.
 pub(crate) fn value_of<'a>(reply: &'a Answer, name: &str) -> Option<&'a Answer> {
-    let mut pairs = items(reply).chunks_exact(2);
-    let pair = pairs.find(|pair| text(&pair[0]) == Some(name.as_bytes()))?;
-    Some(&pair[1])
+    let (pairs, _) = items(reply).as_chunks();
+    let [_, value] = pairs
+        .iter()
+        .find(|[key, _]| text(key) == Some(name.as_bytes()))?;
+    Some(value)
 }

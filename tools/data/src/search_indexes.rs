@@ -77,7 +77,7 @@ fn alias_commands(index: &[u8], aliases: &Answer) -> Vec<Command> {
 
 fn synonym_commands(index: &[u8], synonyms: &Answer) -> Vec<Command> {
     let mut commands = Vec::new();
-    for pair in items(synonyms).chunks_exact(2) {
+    for pair in items(synonyms).as_chunks::<2>().0 {
         for group in items(&pair[1]).iter().filter_map(text) {
             commands
                 .extend(text(&pair[0]).map(|word| command(&[b"FT.SYNUPDATE", index, group, word])));

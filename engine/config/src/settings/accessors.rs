@@ -92,7 +92,7 @@ pub(super) fn parse_output_limits(
         return Err("Wrong number of arguments in buffer limit configuration.".into());
     }
     let mut limits = *current;
-    for group in words.chunks_exact(4) {
+    for group in words.as_chunks::<4>().0 {
         let class = match group[0].to_ascii_lowercase().as_str() {
             "normal" => 0,
             "slave" | "replica" => 1,

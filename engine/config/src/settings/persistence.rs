@@ -13,7 +13,7 @@ pub(super) fn set_save(settings: &mut Settings, text: &str) -> Result<(), String
         return Err("Invalid save parameters".into());
     };
     // The WAL covers the time between snapshots, so use the rule with the fewest changes.
-    match numbers.chunks_exact(2).min_by_key(|pair| pair[1]) {
+    match numbers.as_chunks::<2>().0.iter().min_by_key(|pair| pair[1]) {
         None if settings.save.is_empty() => {}
         // Snapshots are still needed to truncate the WAL.
         None => settings.snapshot_interval_s = Settings::default().snapshot_interval_s,

@@ -88,8 +88,10 @@ impl Reloader {
         let running = client.ask(&["GATEWAY", "CONFIG", "GET", "*"])?;
         let running = running
             .parts()
-            .chunks_exact(2)
-            .map(|pair| (pair[0].text(), pair[1].text()))
+            .as_chunks::<2>()
+            .0
+            .iter()
+            .map(|[name, value]| (name.text(), value.text()))
             .collect();
         let mut changes = Changes::default();
         let baseline = shared

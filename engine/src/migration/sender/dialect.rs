@@ -37,8 +37,9 @@ pub(super) fn adapt(requests: &[u8], hello: &Value, probe: &Value) -> Option<Vec
     let Value::Array(fields) = hello else {
         return None;
     };
+    let (pairs, _) = fields.as_chunks::<2>();
     let field = |wanted: &[u8]| {
-        fields.chunks_exact(2).find_map(|pair| match pair {
+        pairs.iter().find_map(|pair| match pair {
             [Value::Bulk(name), Value::Bulk(value)] if name == wanted => {
                 std::str::from_utf8(value).ok()
             }

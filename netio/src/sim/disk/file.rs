@@ -94,8 +94,7 @@ impl File {
     /// during the write.
     pub(super) fn write(&mut self, at: usize, bytes: &[u8], written: u64, in_flight: bool) {
         assert!(at.is_multiple_of(SECTOR_BYTES) && bytes.len().is_multiple_of(SECTOR_BYTES));
-        for (index, chunk) in bytes.chunks_exact(SECTOR_BYTES).enumerate() {
-            let bytes = chunk.try_into().expect("a chunk is a sector");
+        for (index, &bytes) in bytes.as_chunks::<SECTOR_BYTES>().0.iter().enumerate() {
             let number = (at / SECTOR_BYTES + index) as u64;
             self.volatile.insert(
                 number,

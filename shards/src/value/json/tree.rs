@@ -388,7 +388,8 @@ fn cut(mut bytes: &[u8], is_object: bool) -> impl Iterator<Item = (&[u8], u32)> 
             len = end;
             count += 1;
         }
-        Some((bytes.split_off(..len)?, count)).filter(|_| count > 0)
+        let run = bytes.split_off(..len)?;
+        (count > 0).then_some((run, count))
     })
 }
 

@@ -388,7 +388,7 @@ fn routine(context: &Context, object: &Object) -> Option<Row> {
     };
     let language = routine.language.name().to_uppercase();
     let database = &*context.catalog().database().name;
-    let result = Some(routine.result).filter(|_| routine.kind != RoutineKind::Procedure);
+    let result = (routine.kind != RoutineKind::Procedure).then_some(routine.result);
     let schema = &*object.schema;
     Some(row![
         database,

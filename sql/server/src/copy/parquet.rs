@@ -42,7 +42,7 @@ mod tests {
     use std::sync::Arc;
 
     use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
     use sql_executor::internal::Row;
     use sql_planner::OutputColumn;
     use sql_types::internal::{Datum, DefaultEnv, Memory, Result, Type};

@@ -118,7 +118,7 @@ fn regex_options(flags: &str) -> String {
 #[cfg(test)]
 mod tests {
     use rand::seq::IndexedRandom;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     use super::*;
     use crate::DefaultEnv;

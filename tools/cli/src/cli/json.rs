@@ -60,8 +60,10 @@ impl Serialize for Json<'_> {
             }
             Value::Map(parts) => serializer.collect_map(
                 parts
-                    .chunks_exact(2)
-                    .map(|pair| (name(&pair[0]), Json(&pair[1]))),
+                    .as_chunks::<2>()
+                    .0
+                    .iter()
+                    .map(|[key, value]| (name(key), Json(value))),
             ),
         }
     }

@@ -153,7 +153,7 @@ fn print_snapshot(
 
 fn print(kind: &str, entry: &Value, output: Output) -> Result<(), ToolError> {
     let key = bytes(entry, 0)?;
-    let value = Some(bytes(entry, 1)?).filter(|_| kind != "delete");
+    let value = (kind != "delete").then_some(bytes(entry, 1)?);
     let revision = integer(entry, 3)?;
     let line = match output {
         Output::Text => {

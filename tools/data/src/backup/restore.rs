@@ -626,7 +626,7 @@ impl Target<'_> {
         );
         for (id, (from, segments)) in &picked.streams {
             let is_last = id.generation == picked.generation;
-            let point = Some(point).filter(|_| is_last);
+            let point = is_last.then_some(point);
             let keys = Some(&self.keys);
             let mut stream = WalScan {
                 log: &log,

@@ -126,7 +126,7 @@ impl Check {
             if items(&reply).is_empty() {
                 self.unchecked.insert("settings (CONFIG GET)");
             }
-            for pair in items(&reply).chunks_exact(2) {
+            for pair in items(&reply).as_chunks::<2>().0 {
                 let [name, value] = [&pair[0], &pair[1]]
                     .map(|word| String::from_utf8_lossy(text(word).unwrap_or_default()));
                 match portability(&name, &value) {

@@ -48,7 +48,9 @@ impl ExpiryRules {
             };
             let get = |name: &str| {
                 fields
-                    .chunks_exact(2)
+                    .as_chunks::<2>()
+                    .0
+                    .iter()
                     .find(|pair| pair[0] == Answer::Bulk(name.into()))
                     .map(|pair| &pair[1])
             };

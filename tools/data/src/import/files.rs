@@ -157,7 +157,9 @@ fn manifest_names(text: &[u8]) -> Result<Vec<String>, String> {
             .map_err(|_| wrong("not text"))?;
         let value = |name: &str| {
             words
-                .chunks_exact(2)
+                .as_chunks::<2>()
+                .0
+                .iter()
                 .find(|pair| pair[0] == name)
                 .map(|pair| pair[1].as_str())
         };

@@ -186,8 +186,8 @@ pub(super) fn new_segment(
     align_bytes: u32,
 ) -> Segment {
     let mut key = [0; KEY_BYTES];
-    for part in key.chunks_exact_mut(size_of::<u64>()) {
-        part.copy_from_slice(&kernel.entropy().to_le_bytes());
+    for part in key.as_chunks_mut().0 {
+        *part = kernel.entropy().to_le_bytes();
     }
     let blocking = kernel.blocking_file(file).expect("the file is open");
     let file = SegmentFile::new(file, path, align_bytes, blocking, &key);

@@ -54,8 +54,10 @@ pub(crate) fn find_simple<'a>(text: &[u8], root: Value<'a>) -> Option<(Value<'a>
         table
     };
     let is_legacy = is_legacy(text);
-    let mut rest = Some(&text[usize::from(!is_legacy)..])
-        .filter(|_| (1..=PATH_BYTES_MAX).contains(&text.len()))?;
+    if !(1..=PATH_BYTES_MAX).contains(&text.len()) {
+        return None;
+    }
+    let mut rest = &text[usize::from(!is_legacy)..];
     let mut value = root;
     while let [opener, tail @ ..] = rest {
         let len = tail

@@ -204,7 +204,7 @@ pub(crate) fn malformed() -> Error {
 #[cfg(test)]
 mod tests {
     use rand::rngs::SmallRng;
-    use rand::{Rng, RngCore, SeedableRng};
+    use rand::{Rng, RngExt, SeedableRng};
     use sql_types::codec;
 
     use super::*;

@@ -125,10 +125,9 @@ impl Editor {
             "cannot use column reference in DEFAULT expression"
         );
         // NULL overrides the default of a domain.
-        Ok(Some(text).filter(|_| {
-            column.ty != column.ty.base()
-                || !bound.as_literal().is_some_and(|value| value.is_null())
-        }))
+        let is_domain = column.ty != column.ty.base();
+        let is_null = bound.as_literal().is_some_and(|value| value.is_null());
+        Ok((is_domain || !is_null).then_some(text))
     }
 
     pub(super) async fn add_column(

@@ -55,11 +55,11 @@ impl Input {
             Some(file) => file,
             none => none.insert(SpillFile::new(&memory.disk(usize::MAX))?),
         };
-        let mut blocks = self.tail.chunks_exact(BLOCK_BYTES);
-        for block in &mut blocks {
+        let (blocks, rest) = self.tail.as_chunks::<BLOCK_BYTES>();
+        for block in blocks {
             self.blocks.push(file.append(block.to_vec())?);
         }
-        self.tail = blocks.remainder().to_vec();
+        self.tail = rest.to_vec();
         self.budget.resize(self.tail.capacity());
         Ok(())
     }

@@ -121,7 +121,7 @@ fn compare_row(c: &Call, state: &mut Vec<Datum>) -> Result<()> {
     let mut orders = keys
         .iter()
         .zip(hypothetical)
-        .zip(directions.chunks_exact(2))
+        .zip(directions.as_chunks::<2>().0)
         .map(|((key, hypothetical), direction)| {
             let is_reversed = direction[usize::from(key.is_null() || hypothetical.is_null())]
                 .as_bool()
