@@ -29,10 +29,10 @@ pub(crate) fn parse(text: &str) -> Result<BTreeMap<String, Option<toml::Value>>,
     reader.config_mut().expand_empty_elements = true;
     let settings = read_settings(&mut reader).map_err(|error| {
         let read = text.bytes().take(reader.buffer_position() as usize);
-        format!(
-            "line {}: {error}",
-            1 + read.filter(|byte| *byte == b'\n').count()
-        )
+        let line = 1 + read.filter(|byte| *byte == b'\n').count();
+        // The parser's own message gives only the kind of error.
+        let cause = error.source().unwrap_or(&*error);
+        format!("line {line}: {cause}")
     })?;
     let value = |mut items: Vec<String>| {
         if items.len() == 1 {

@@ -194,10 +194,12 @@ mod tests {
 
     #[test]
     fn invalid_and_oversized_chunks_are_refused() {
+        let mut wide_window = Encoder::new(Vec::new(), LEVEL).unwrap();
+        wide_window.window_log(WINDOW_LOG + 1).unwrap();
         for frame in [
             vec![7; 40],
             compress(&mut None, &vec![0; CHUNK_BYTES + 1]).unwrap(),
-            zstd::encode_all(&[0; 9][..], 19).unwrap(),
+            compress(&mut Some(wide_window), &[0; 9]).unwrap(),
         ] {
             assert_eq!(decompress(&mut None, &frame, &mut Vec::new()), None);
         }
