@@ -232,8 +232,10 @@ pub(super) fn azure_builder(environment: &Environment) -> MicrosoftAzureBuilder 
 }
 
 fn google_builder(environment: &Environment) -> GoogleCloudStorageBuilder {
+    // Objects are deleted one at a time, and compatible services lack the endpoint for batches.
+    let defaults = GoogleCloudStorageBuilder::new().with_disable_bulk_delete(true);
     settings::<GoogleConfigKey>(Provider::Google, environment)
-        .fold(GoogleCloudStorageBuilder::new(), |builder, (key, value)| {
+        .fold(defaults, |builder, (key, value)| {
             builder.with_config(key, value)
         })
 }
