@@ -117,6 +117,30 @@ def a_directory_that_returns_serves_no_old_value() -> None:
             assert wait_for("the row", lambda: call(server, "INCR", "k:balance")) == 3
 
 
+def another_table_answers_no_load() -> None:
+    database, mistyped = Sqlite(), Sqlite()
+    named = [*SINK, "--name=carts"]
+    with cache(database, name="carts") as (server, sink):
+        call(server, "SET", "k:evicted", 1000)
+        sink.wait_equal(server)
+        sink.stop()
+        call(server, "FLUSHDB")
+        call(server, "SET", "k:unsent", 1)
+        for _ in range(2):
+            assert "not the table" in connect("sink", mistyped, server, *named, "--once", status=1)
+        assert not rows(mistyped)
+        sink.start()
+        assert wait_for("the row", lambda: call(server, "INCR", "k:evicted")) == 1001
+        sink.wait_equal(server)
+
+        sink.stop()
+        database.sql("DROP TABLE corewheel_keys")
+        assert "--reset --take-over" in connect("sink", database, server, *named, "--once", status=1)
+        connect("sink", database, server, *named, "--reset", "--take-over")
+        connect("sink", database, server, *named, "--once")
+        assert set(rows(database)) == {b"k:evicted", b"k:unsent"}
+
+
 def a_required_prefix_waits_for_its_sink() -> None:
     database = Sqlite()
     data = Path(database.folder.name) / "data"
@@ -176,4 +200,4 @@ def keys_never_look_absent_after_a_restore() -> None:
 if __name__ == "__main__":
     refusals = [a_sink_needs_a_directory, a_sink_needs_a_log, replicas_are_refused_in_both_orders]
     losses = [a_lost_directory_overwrites_no_row, a_required_prefix_waits_for_its_sink, keys_never_look_absent_after_a_restore]
-    run_functions([*refusals, *losses, a_directory_that_returns_serves_no_old_value])
+    run_functions([*refusals, *losses, a_directory_that_returns_serves_no_old_value, another_table_answers_no_load])

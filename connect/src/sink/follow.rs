@@ -271,9 +271,7 @@ impl Session<'_> {
     /// Reads and commits the next page of the group that serves `partition`.
     fn transfer_page(&mut self, partition: usize) -> Result<Page> {
         loop {
-            let mut request = ArgList::of(&["SINK", "READ", &self.name]);
-            request.push(&self.cursor);
-            let mut page = Page::parse(&self.cluster.owner(partition)?.call(&request)?)?;
+            let mut page = self.read_page(partition)?;
             let sink = sink_of(&page.cursor);
             if self.is_cursor_foreign(sink) && !self.prepare_takeover(&page)? {
                 continue;
@@ -302,6 +300,23 @@ impl Session<'_> {
                 return Ok(page);
             }
             self.stand_by(sink)?;
+        }
+    }
+
+    fn read_page(&mut self, partition: usize) -> Result<Page> {
+        loop {
+            let mut request = ArgList::of(&["SINK", "READ", &self.name]);
+            request.push(&self.cursor);
+            let error = match self.cluster.owner(partition)?.call(&request) {
+                Err(error @ Error::Fatal(_)) if self.options.read_through => error,
+                reply => return Page::parse(&reply?),
+            };
+            // After the first copy, the server takes an earlier cursor for that of another table.
+            // A competing connector may have made that copy since this one read the cursor.
+            let previous = std::mem::replace(&mut self.cursor, registry::cursor(&mut self.table)?);
+            if previous == self.cursor {
+                return Err(error);
+            }
         }
     }
 

@@ -47,6 +47,10 @@ impl Partition<'_> {
         builder: &mut SinkPageBuilder,
     ) {
         self.store_definition();
+        if self.is_unknown_table(sink, given) {
+            builder.page.is_unknown_table = true;
+            return;
+        }
         // A partition that has lost its whole index has no older values of the sink's rows, so it
         // starts a new copy.
         let has_history = self.ceiling(sink.id) != NO_HISTORY;
@@ -81,6 +85,13 @@ impl Partition<'_> {
             }
         }
         builder.page.push_position(self.scope.id, position);
+    }
+
+    /// Whether a read-through sink's table has never had this partition, although keys may have
+    /// been evicted to its table. A new copy would make those keys look absent.
+    fn is_unknown_table(&self, sink: &Sink, given: Position) -> bool {
+        let has_finished_copy = self.progress(sink.id).acknowledged.copy.is_done();
+        sink.read_through.is_some() && has_finished_copy && given == Position::default()
     }
 
     /// Returns the position from which to read.
