@@ -164,6 +164,23 @@ class Programs(unittest.TestCase):
                 with self.subTest(sql=sql, protocol=protocol):
                     self.assertEqual(self.requests(partial(send, *messages)), expected)
 
+    def test_the_statements_of_one_query_keep_their_plans_and_positions(self) -> None:
+        def failure(connection: Connection, sql: str) -> list[object]:
+            with self.assertRaises(psycopg.Error) as raised:
+                connection.execute(sql)
+            connection.execute("ROLLBACK")
+            return [raised.exception.sqlstate, raised.exception.diag.statement_position, outcome(connection, "TABLE visit")]
+
+        # A join has a cached plan only from its second execution.
+        self.assertEqual(self.requests(partial(self.ours.execute, f"BEGIN; {LAST_POSTS}; COMMIT")), REQUESTS[LAST_POSTS])
+        insert = "INSERT INTO visit VALUES ('a1', length('é;'))"
+        for last in ["SELECT missing FROM post", "UPDATE post SET score = 'x' WHERE id = 1", "SELECT 1 / 0", "COMMIT; SELECT FROM FROM"]:
+            for _ in range(2):
+                with self.subTest(last=last):
+                    self.assertEqual(failure(self.ours, f"{insert};\n {last}"), failure(self.theirs, f"{insert};\n {last}"))
+        activity = "SELECT query FROM pg_stat_activity WHERE pid = pg_backend_pid() AND 1 = 1; SELECT 2"
+        self.assertEqual(outcome(self.ours, activity), [(activity,)])
+
     def test_each_statement_of_a_transaction_is_one_request(self) -> None:
         for sql in [*(sql for sql in REQUESTS if sql.startswith(("INSERT", "UPDATE"))), "SELECT * FROM post WHERE author = 1 FOR UPDATE"]:
             with self.subTest(sql=sql), self.ours.transaction(force_rollback=True):

@@ -264,8 +264,14 @@ impl Session {
     pub async fn run(&mut self, parsed: &Parsed) -> Result<Outcome> {
         self.in_batch = parsed.in_batch;
         let result = self
-            .run_statement(&parsed.source, &parsed.arguments, parsed.original())
-            .await;
+            .run_statement(
+                &parsed.source,
+                &parsed.arguments,
+                parsed.original(),
+                parsed.query(),
+            )
+            .await
+            .map_err(|error| parsed.locate(error));
         self.in_batch = false;
         self.fail_on_error(result).await
     }
@@ -311,8 +317,9 @@ impl Session {
         parameters: Vec<Datum>,
     ) -> Result<Outcome> {
         let arguments = Arguments::Bound(prepared.clone(), parameters);
+        let sql = &prepared.source.text.sql;
         let result = self
-            .run_statement(&prepared.source, &arguments, &prepared.source.text.sql)
+            .run_statement(&prepared.source, &arguments, sql, sql)
             .await;
         self.has_unchecked_description = false;
         if result.as_ref().is_err_and(Self::is_outdated_description) {

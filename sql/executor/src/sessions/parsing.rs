@@ -72,6 +72,7 @@ fn batch((text, statements): Statements) -> Vec<Parsed> {
         arguments: Arguments::None,
         in_batch,
         range,
+        query: None,
     };
     statements.into_iter().map(parsed).collect()
 }
@@ -81,18 +82,30 @@ pub(super) fn parse_one(sql: &str, session: &SessionState) -> Result<Arc<Source>
     single(start(sql, session)?()?, &[])
 }
 
-fn with_literals(source: Arc<Source>, shape: Shape, sql: &str) -> Vec<Parsed> {
-    let arguments = if shape.values.is_empty() {
-        Arguments::None
-    } else {
-        Arguments::Extracted(shape.values, sql.to_owned())
+/// The statements of a simple query, if each has a shape for which `source_of` has a tree.
+fn from_shapes(
+    sql: &str,
+    mut source_of: impl FnMut(&Shape) -> Option<Arc<Source>>,
+) -> Option<Vec<Parsed>> {
+    let shapes = Shape::of_query(sql)?;
+    let in_batch = shapes.len() > 1;
+    let query: Option<Arc<str>> = in_batch.then(|| sql.into());
+    let parsed = |(range, shape): (Range<usize>, Shape)| {
+        let source = source_of(&shape)?;
+        let arguments = if shape.values.is_empty() {
+            Arguments::None
+        } else {
+            Arguments::Extracted(shape.values, sql[range.clone()].to_owned())
+        };
+        Some(Parsed {
+            source,
+            arguments,
+            in_batch,
+            range,
+            query: query.clone(),
+        })
     };
-    vec![Parsed {
-        source,
-        arguments,
-        in_batch: false,
-        range: 0..sql.len(),
-    }]
+    shapes.into_iter().map(parsed).collect()
 }
 
 /// Statements by text and declared parameter types.
@@ -128,26 +141,27 @@ impl StatementCache {
 impl Session {
     /// Splits a simple query into statements. After an error, call [`Session::fail`].
     pub fn parse(&mut self, sql: &str) -> Result<Vec<Parsed>> {
-        if let Some(shape) = Shape::of(sql) {
-            if let Some(source) = self.cache.get(&shape.text, &shape.types) {
-                return Ok(with_literals(source, shape, sql));
-            } else if let Ok(source) = self
-                .start_parsing(&shape.text)
-                .and_then(|parse| single(parse()?, &shape.types))
-            {
-                self.cache.insert(&shape.text, &source);
-                return Ok(with_literals(source, shape, sql));
-            }
+        match from_shapes(sql, |shape| self.source_of(shape)) {
+            Some(statements) => Ok(statements),
+            None => self.start_parsing(sql)?().map(batch),
         }
-        self.start_parsing(sql)?().map(batch)
+    }
+
+    /// `None` after an error, which is then reported from the original text.
+    fn source_of(&mut self, shape: &Shape) -> Option<Arc<Source>> {
+        if let Some(source) = self.cache.get(&shape.text, &shape.types) {
+            return Some(source);
+        }
+        let parse = self.start_parsing(&shape.text).ok()?;
+        let source = single(parse().ok()?, &shape.types).ok()?;
+        self.cache.insert(&shape.text, &source);
+        Some(source)
     }
 
     /// Like [`Session::parse`], but off the I/O threads, and a cancel request ends it.
     pub async fn parse_query(&mut self, sql: &str) -> Result<Vec<Parsed>> {
-        if let Some(shape) = Shape::of(sql)
-            && let Some(source) = self.cache.get(&shape.text, &shape.types)
-        {
-            return Ok(with_literals(source, shape, sql));
+        if let Some(cached) = from_shapes(sql, |shape| self.cache.get(&shape.text, &shape.types)) {
+            return Ok(cached);
         }
         leave_io_thread().await;
         if sql.len() <= LARGE_TEXT_BYTES {

@@ -21,6 +21,8 @@ pub struct Parsed {
     /// Other statements share its query, and form an implicit transaction block with it.
     pub(super) in_batch: bool,
     pub(super) range: Range<usize>,
+    /// The whole query, if `source` has only this statement of several.
+    pub(super) query: Option<Arc<str>>,
 }
 
 impl Parsed {
@@ -33,9 +35,22 @@ impl Parsed {
     pub(super) fn original(&self) -> &str {
         match &self.arguments {
             Arguments::Extracted(_, original) => original,
-            _ if self.in_batch => &self.source.text.sql[self.range.clone()],
+            _ if self.in_batch => &self.query()[self.range.clone()],
             _ => &self.source.text.sql,
         }
+    }
+
+    /// What `pg_stat_activity` shows.
+    pub(super) fn query(&self) -> &str {
+        self.query.as_deref().unwrap_or(&self.source.text.sql)
+    }
+
+    /// Makes the position of an error count from the start of the query.
+    pub(super) fn locate(&self, mut error: Error) -> Error {
+        if let (Some(query), Some(position)) = (&self.query, &mut error.position) {
+            *position += query[..self.range.start].chars().count();
+        }
+        error
     }
 }
 

@@ -60,12 +60,13 @@ impl Attempt {
 }
 
 impl Session {
-    /// `sql` is the statement as the client sent it.
+    /// `sql` is the statement as the client sent it, and `query` what `pg_stat_activity` shows.
     pub(super) async fn run_statement(
         &mut self,
         source: &Source,
         arguments: &Arguments,
         sql: &str,
+        query: &str,
     ) -> Result<Outcome> {
         let is_long = matches!(
             source.statement,
@@ -75,7 +76,7 @@ impl Session {
             leave_io_thread().await;
         }
         let is_before_sync = std::mem::take(&mut self.is_before_sync);
-        self.start_statement(source)?;
+        self.start_statement(source, query)?;
         if self.scope.transaction.isolation() == Isolation::Serializable {
             Box::pin(self.defer_if_asked(source)).await?;
         }
@@ -445,7 +446,7 @@ impl Session {
         if self.scope.transaction.is_large() {
             leave_io_thread().await;
         }
-        self.start_statement(&source)?;
+        self.start_statement(&source, &source.text.sql)?;
         let mut parameters = source
             .declared
             .iter()

@@ -172,7 +172,7 @@ impl Session {
         })
     }
 
-    pub(super) fn start_statement(&mut self, source: &Source) -> Result<()> {
+    pub(super) fn start_statement(&mut self, source: &Source, query: &str) -> Result<()> {
         let settings = self.scope.session.settings();
         let memory = &self.scope.session.memory;
         self.scope.memory = memory.sibling(memory.limit(), source.text.budget.bytes());
@@ -186,7 +186,7 @@ impl Session {
         self.scope.session.variables().start_statement();
         self.open();
         lock(&self.scope.session.activity).start(
-            &source.text.sql,
+            query,
             self.scope.statement_time,
             self.scope.transaction_time,
         );

@@ -168,7 +168,7 @@ mod tests {
                 *words.choose_mut(&mut rng).unwrap() = vocabulary.choose(&mut rng).unwrap();
                 words.truncate(rng.random_range(1..2 * words.len()));
                 let sql = words.join(" ");
-                shape::Shape::of(&sql);
+                shape::Shape::of_query(&sql);
                 assert!(
                     parse(&sql).err().is_none_or(|error| error.code != "XX000"),
                     "{sql}"

@@ -5,11 +5,29 @@
 //! of `VALUES` rows, and gives up on any lexical feature beyond plain words, numbers and strings.
 
 use std::fmt::Write;
+use std::ops::Range;
 
 use sql_types::internal::{Datum, Type, number_literal};
 
 /// Longer statements are not cached.
 pub(crate) const CACHED_TEXT_BYTES_MAX: usize = 4096;
+
+/// The first words of the statements that are cached one by one when a query has several. None of
+/// them can contain a semicolon, as `CREATE RULE` does.
+const BATCH_COMMANDS: [&str; 12] = [
+    "select",
+    "insert",
+    "update",
+    "delete",
+    "set",
+    "begin",
+    "start",
+    "commit",
+    "end",
+    "rollback",
+    "savepoint",
+    "release",
+];
 
 /// One statement with its literals taken out.
 pub(crate) struct Shape {
@@ -20,11 +38,23 @@ pub(crate) struct Shape {
 }
 
 impl Shape {
-    pub(crate) fn of(sql: &str) -> Option<Self> {
-        let sql = sql.trim_ascii_end().trim_end_matches(';');
+    /// The statements of a simple query, each with its place. `None` unless all have a shape.
+    pub(crate) fn of_query(sql: &str) -> Option<Vec<(Range<usize>, Self)>> {
+        if let Some(only) = Self::of(sql) {
+            return Some(vec![(0..sql.len(), only)]);
+        }
+        let shape_of = |range: Range<usize>| {
+            let text = &sql[range.clone()];
+            is_any(first_token(text)?, &BATCH_COMMANDS).then_some((range, Self::of(text)?))
+        };
+        let ranges = split(sql).filter(|ranges| ranges.len() > 1)?;
+        ranges.into_iter().map(shape_of).collect()
+    }
+
+    fn of(sql: &str) -> Option<Self> {
         // Leading space stays in the text, so that the positions of errors are right.
-        let start = sql.trim_ascii_start();
-        if sql.len() > CACHED_TEXT_BYTES_MAX || start.is_empty() {
+        let sql = sql.trim_ascii_end().trim_end_matches(';');
+        if sql.len() > CACHED_TEXT_BYTES_MAX {
             return None;
         }
         let mut shape = Self {
@@ -32,10 +62,7 @@ impl Shape {
             types: Vec::new(),
             values: Vec::new(),
         };
-        let mut replacing = is_any(
-            &start[..token_length(start.as_bytes())?],
-            &["select", "insert", "update", "delete"],
-        );
+        let mut replacing = is_any(first_token(sql)?, &["select", "insert", "update", "delete"]);
         let mut rest = sql;
         let mut previous = "";
         let mut depth = 0;
@@ -103,6 +130,33 @@ impl Shape {
     }
 }
 
+/// The places of the statements that are not blank, without their semicolons.
+fn split(sql: &str) -> Option<Vec<Range<usize>>> {
+    if sql.len() > CACHED_TEXT_BYTES_MAX {
+        return None;
+    }
+    let mut ranges = Vec::new();
+    let mut start = 0;
+    let mut end = 0;
+    while end < sql.len() {
+        if sql.as_bytes()[end] == b';' {
+            ranges.push(start..end);
+            start = end + 1;
+            end = start;
+        } else {
+            end += token_length(&sql.as_bytes()[end..])?;
+        }
+    }
+    ranges.push(start..end);
+    ranges.retain(|range| !sql[range.clone()].trim_ascii().is_empty());
+    Some(ranges)
+}
+
+fn first_token(sql: &str) -> Option<&str> {
+    let start = Some(sql.trim_ascii_start()).filter(|start| !start.is_empty())?;
+    Some(&start[..token_length(start.as_bytes())?])
+}
+
 fn is_any(token: &str, words: &[&str]) -> bool {
     words.iter().any(|word| token.eq_ignore_ascii_case(word))
 }
@@ -156,6 +210,29 @@ mod tests {
             ("select 1 -- = 2", None),
         ] {
             assert_eq!(Shape::of(sql).map(|shape| shape.text).as_deref(), expected);
+        }
+    }
+
+    #[test]
+    fn a_query_is_split_only_at_the_ends_of_statements() {
+        let texts = |sql: &str| {
+            let shapes = Shape::of_query(sql)?.into_iter();
+            let describe = |(range, shape): (_, Shape)| format!("{range:?}{}", shape.text);
+            Some(Vec::from_iter(shapes.map(describe)))
+        };
+        assert_eq!(
+            texts("begin; update t set a=';' where \";\"=1;; ").unwrap(),
+            ["0..5begin", "6..37 update t set a= $1 where \";\"= $2"]
+        );
+        for sql in [
+            "create rule r as on insert to t do (select 1; select 2)",
+            "select $$;$$; select 2",
+            "select 1; -- ; select 2",
+            "select 1; select '",
+            "; select 1",
+            " ; ",
+        ] {
+            assert_eq!(texts(sql), None, "{sql}");
         }
     }
 }
