@@ -81,9 +81,7 @@ impl Session {
             Box::pin(self.defer_if_asked(source)).await?;
         }
         let keys = self.scope.transaction.key_counts();
-        let mut outcome = self
-            .run_until_done(source, arguments, is_before_sync)
-            .await?;
+        let mut outcome = Box::pin(self.run_until_done(source, arguments, is_before_sync)).await?;
         self.copying = Execution::new(&self.scope, &source.statistics, sql, keys)
             .and_then(|execution| count_execution(execution, &mut outcome));
         Ok(outcome)

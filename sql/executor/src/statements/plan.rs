@@ -388,7 +388,8 @@ impl Plan {
             || (self.effects.locks && may_stop);
         let on_demand = is_on_demand.then(|| context.begin_on_demand());
         let (command, count, rows) = if self.ctes.is_empty() {
-            self.operation.run(context, demand).await?
+            // Each caller's future contains this one, and is copied whole when it is awaited.
+            Box::pin(self.operation.run(context, demand)).await?
         } else {
             Box::pin(self.run_compound(context, demand, on_demand.as_deref())).await?
         };

@@ -92,10 +92,14 @@ impl QueryPlan {
             },
             Self::General(query) => query,
         };
+        Box::pin(self.run_in_engine(query, context)).await
+    }
+
+    async fn run_in_engine(&self, query: &Query, context: &Context) -> Result<Rows> {
         // The stream may be read after the session's last chance to replan, so the catalog is
         // verified first.
         context.transaction().finish_statement().await?;
-        let matched = Box::pin(read_views(context, query)).await?;
+        let matched = read_views(context, query).await?;
         let engine = &context.session().instance.engine;
         let query = matched.as_ref().unwrap_or(query);
         let Some(meter) = context.meter.get() else {
