@@ -71,6 +71,10 @@ impl Shape {
             let token;
             (token, rest) = rest.split_at(token_length(rest.as_bytes())?);
             match token.as_bytes()[0] {
+                byte if byte.is_ascii_whitespace() => {
+                    shape.text.push_str(token);
+                    continue;
+                }
                 b'(' => depth += 1,
                 b')' => depth -= 1,
                 b'0'..=b'9' | b'\''
@@ -98,9 +102,7 @@ impl Shape {
                 _ => {}
             }
             shape.text.push_str(token);
-            if !token.as_bytes()[0].is_ascii_whitespace() {
-                previous = token;
-            }
+            previous = token;
         }
         Some(shape)
     }
@@ -165,6 +167,7 @@ fn is_any(token: &str, words: &[&str]) -> bool {
 fn token_length(text: &[u8]) -> Option<usize> {
     let is_word = |byte: &u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'.' | 0x80..);
     match text {
+        [b' ' | b'\n' | b'\t', ..] => Some(text.len() - text.trim_ascii_start().len()),
         [b'$' | b';', ..] | [b'-', b'-', ..] | [b'/', b'*', ..] => None,
         [quote @ (b'\'' | b'"'), ..] => {
             let mut end = 0;
