@@ -238,4 +238,28 @@ mod tests {
             assert_eq!(texts(sql), None, "{sql}");
         }
     }
+
+    #[test]
+    fn the_parser_splits_any_such_query_alike() {
+        const FRAGMENTS: [&str; 10] =
+            [";select ", ";", "'", "\"", "\n", "-", "$$", "é", "\\", " e"];
+        let count_statements = |sql: &str| sql_syntax::parse(sql).ok().map(|trees| trees.len());
+        let mut split_queries = 0;
+        // Each digit chooses a fragment.
+        for number in 0..10_000 {
+            let digits = format!("{number:04}").into_bytes().into_iter();
+            let tail = String::from_iter(digits.map(|digit| FRAGMENTS[usize::from(digit - b'0')]));
+            let sql = format!("select {tail};select 1");
+            let Some(shapes) = Shape::of_query(&sql) else {
+                continue;
+            };
+            let is_one_statement =
+                |(_, shape): &(_, Shape)| count_statements(&shape.text) == Some(1);
+            if shapes.iter().all(is_one_statement) {
+                assert_eq!(count_statements(&sql), Some(shapes.len()), "{sql}");
+                split_queries += 1;
+            }
+        }
+        assert!(split_queries > 100);
+    }
 }
