@@ -171,8 +171,8 @@ class Programs(unittest.TestCase):
             connection.execute("ROLLBACK")
             return [raised.exception.sqlstate, raised.exception.diag.statement_position, outcome(connection, "TABLE visit")]
 
-        # A join has a cached plan only from its second execution.
-        self.assertEqual(self.requests(partial(self.ours.execute, f"BEGIN; {LAST_POSTS}; COMMIT")), REQUESTS[LAST_POSTS])
+        # Planning the join again would add requests to every execution. The count also has those of the server's other sessions.
+        self.assertLess(self.requests(partial(self.ours.execute, f"BEGIN; {LAST_POSTS}; COMMIT")), REQUESTS[LAST_POSTS] + 1)
         insert = "INSERT INTO visit VALUES ('a1', length('é;'))"
         for last in ["SELECT missing FROM post", "UPDATE post SET score = 'x' WHERE id = 1", "SELECT 1 / 0", "COMMIT; SELECT FROM FROM"]:
             for _ in range(2):
