@@ -135,11 +135,11 @@ class Programs(unittest.TestCase):
         for connection in (self.ours, self.theirs):
             connection.execute(SCHEMA)
 
-    def requests(self, run: Callable[[], object]) -> float:
+    def requests(self, run: Callable[[], object], server: SqlServer | None = None) -> float:
         """The requests of one execution, once its plan is in use."""
         for _ in range(4):
             run()
-        with self.server.engine.client() as client:
+        with (server or self.server).engine.client() as client:
             client.call("CONFIG", "RESETSTAT")
             for _ in range(10):
                 run()
@@ -164,15 +164,20 @@ class Programs(unittest.TestCase):
                 with self.subTest(sql=sql, protocol=protocol):
                     self.assertEqual(self.requests(partial(send, *messages)), expected)
 
-    def test_the_statements_of_one_query_keep_their_plans_and_positions(self) -> None:
+    def test_the_statements_of_one_query_keep_their_plans(self) -> None:
+        # The engine counts the requests of all sessions, so this one has a server to itself.
+        server = self.enterContext(SqlServer("--threads", "2"))
+        connection = self.enterContext(server.connect(prepare_threshold=None))
+        connection.execute(SCHEMA)
+        self.assertEqual(self.requests(partial(connection.execute, f"BEGIN; {LAST_POSTS}; COMMIT"), server), REQUESTS[LAST_POSTS])
+
+    def test_the_statements_of_one_query_keep_their_positions(self) -> None:
         def failure(connection: Connection, sql: str) -> list[object]:
             with self.assertRaises(psycopg.Error) as raised:
                 connection.execute(sql)
             connection.execute("ROLLBACK")
             return [raised.exception.sqlstate, raised.exception.diag.statement_position, outcome(connection, "TABLE visit")]
 
-        # Planning the join again would add requests to every execution. The count also has those of the server's other sessions.
-        self.assertLess(self.requests(partial(self.ours.execute, f"BEGIN; {LAST_POSTS}; COMMIT")), REQUESTS[LAST_POSTS] + 1)
         insert = "INSERT INTO visit VALUES ('a1', length('é;'))"
         for last in ["SELECT missing FROM post", "UPDATE post SET score = 'x' WHERE id = 1", "SELECT 1 / 0", "COMMIT; SELECT FROM FROM"]:
             for _ in range(2):
