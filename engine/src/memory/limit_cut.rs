@@ -26,11 +26,9 @@ impl LimitCut {
     /// Returns whether a wait begins.
     pub(super) fn observe(&mut self, limit_bytes: usize, total_bytes: usize) -> bool {
         let previous_bytes = self.limit_bytes.replace(limit_bytes);
-        if total_bytes <= limit_bytes {
-            self.wait = None;
-            return false;
-        }
-        let is_cut = previous_bytes.is_none_or(|previous| limit_bytes < previous);
+        let is_lower = previous_bytes.is_none_or(|previous| limit_bytes < previous);
+        let is_cut = is_lower && total_bytes > limit_bytes;
+        // Reaching the limit does not end the wait: a late dictionary may exceed it again.
         let has_progress = self.wait.as_ref().is_some_and(|wait| {
             total_bytes < wait.total_bytes - wait.total_bytes / PROGRESS_DIVISOR
         });
@@ -53,7 +51,7 @@ impl LimitCut {
 
     /// During a wait, the memory that the server may keep in place of its limit.
     pub(super) fn tolerated_bytes(&self) -> Option<usize> {
-        self.wait.as_ref().map(|wait| wait.total_bytes)
+        Some(self.wait.as_ref()?.total_bytes.max(self.limit_bytes?))
     }
 }
 
@@ -77,6 +75,17 @@ mod tests {
         }
         cut.tick();
         assert!(!cut.observe(10_000, 50_000));
+        assert_eq!(cut.tolerated_bytes(), None);
+    }
+
+    #[test]
+    fn a_wait_outlasts_the_first_fall_below_the_limit() {
+        let mut cut = LimitCut::default();
+        assert!(cut.observe(10_000, 90_000));
+        assert!(!cut.observe(10_000, 9000));
+        assert!(!cut.observe(10_000, 10_500));
+        assert_eq!(cut.tolerated_bytes(), Some(10_000));
+        (0..=STALLED_TICKS_MAX).for_each(|_| cut.tick());
         assert_eq!(cut.tolerated_bytes(), None);
     }
 }

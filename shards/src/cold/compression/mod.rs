@@ -43,6 +43,8 @@ const TIMED_ONE_IN: u64 = 17;
 const SAMPLE_DIVISOR: usize = 64;
 const SAMPLE_BYTES_MIN: usize = 128 << 10;
 const SAMPLE_BYTES_MAX: usize = 1 << 20;
+/// After a cut of the limit, a shard has not grown unless it has gained this fraction.
+const GROWTH_DIVISOR: usize = 64;
 /// With `compresses_all`, so that tests use dictionaries too.
 const SAMPLE_BYTES_FOR_TESTS: usize = 8 << 10;
 
@@ -115,6 +117,8 @@ impl CompressionStats {
 pub(crate) struct Compressor {
     options: CompressionOptions,
     plan: CompressionPlan,
+    /// While the plan is catching up, the least that the shard has used without the overhead.
+    lowest_data_bytes: Option<usize>,
     encoder: Encoder,
     /// The part of the overhead that is the encoder's.
     encoder_bytes: usize,
@@ -195,6 +199,7 @@ impl Compressor {
                 over_limit_bytes: usize::MAX,
                 ..CompressionPlan::default()
             },
+            lowest_data_bytes: None,
             encoder: Encoder::default(),
             encoder_bytes: 0,
             expander: Mutex::default(),
@@ -227,6 +232,10 @@ impl Compressor {
             self.pace.hurry();
         }
         self.plan = plan;
+        let lowest_bytes = self.lowest_data_bytes.unwrap_or(usize::MAX);
+        self.lowest_data_bytes = plan
+            .is_catching_up
+            .then(|| lowest_bytes.min(self.data_bytes(used_bytes)));
         self.sample_bytes = match self.options.compresses_all {
             true => SAMPLE_BYTES_FOR_TESTS,
             false => (used_bytes / SAMPLE_DIVISOR).clamp(SAMPLE_BYTES_MIN, SAMPLE_BYTES_MAX),
@@ -247,6 +256,11 @@ impl Compressor {
         used_bytes.saturating_sub(self.stats.frame_bytes as usize)
     }
 
+    #[inline]
+    fn data_bytes(&self, used_bytes: usize) -> usize {
+        used_bytes.saturating_sub(self.stats.overhead_bytes as usize)
+    }
+
     fn observe(&mut self, used_bytes: usize) {
         self.pace.observe(self.plain_bytes(used_bytes), used_bytes);
     }
@@ -263,7 +277,15 @@ impl Compressor {
     pub(crate) fn has_relief(&self, used_bytes: usize) -> bool {
         let is_working = self.pace.is_eager() && self.needs_memory(used_bytes);
         let awaits_others = self.plan.is_catching_up && self.options.databases.contains(&true);
-        (is_working || awaits_others) && used_bytes <= self.plan.over_limit_bytes
+        (is_working || awaits_others)
+            && (used_bytes <= self.plan.over_limit_bytes || self.has_not_grown(used_bytes))
+    }
+
+    /// Whether the data has stayed at its lowest size since a cut. New dictionaries can still put
+    /// the server over its limit, but they are about to free more than they take.
+    fn has_not_grown(&self, used_bytes: usize) -> bool {
+        self.lowest_data_bytes
+            .is_some_and(|lowest| self.data_bytes(used_bytes) <= lowest + lowest / GROWTH_DIVISOR)
     }
 
     /// Lets the hand make a whole lap, whatever it finds.

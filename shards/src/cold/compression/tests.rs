@@ -190,6 +190,36 @@ fn writes_compress_before_they_evict() {
 }
 
 #[test]
+fn after_a_cut_dictionaries_evict_nothing_but_writes_do() {
+    let mut shard = shard();
+    let mut rng = Rng::new(1);
+    let mut fill_randomly = |shard: &mut Shard, db| {
+        for number in 0..KEYS / 10 {
+            let value = Vec::from_iter((0..400).map(|_| rng.next() as u8));
+            put(shard, db, number, &value);
+        }
+    };
+    fill_randomly(&mut shard, 0);
+    // Another shard's dictionary has put the server over what it tolerates.
+    let plan = CompressionPlan {
+        is_catching_up: true,
+        ..CompressionPlan::default()
+    };
+    shard.set_compression_plan(plan);
+    shard.set_memory_budget(Some(shard.used_bytes() / 2));
+    compress_all(&mut shard);
+    let used_bytes = shard.used_bytes();
+    assert!(shard.make_room(NOW));
+    assert_eq!(shard.used_bytes(), used_bytes);
+
+    fill_randomly(&mut shard, 1);
+    shard.set_compression_plan(plan);
+    let used_bytes = shard.used_bytes();
+    assert!(shard.make_room(NOW));
+    assert!(shard.used_bytes() < used_bytes - 4000);
+}
+
+#[test]
 fn each_database_has_its_own_dictionary_and_an_erasure_frees_it() {
     let mut shard = shard();
     fill(&mut shard, 0, 1);
