@@ -1,7 +1,9 @@
 """A server must not lose sight of a read-through sink: its keys would look absent, and `INCR` would replace their rows."""
 
+import contextlib
 import shutil
 import signal
+import sqlite3
 import subprocess
 from pathlib import Path
 
@@ -10,6 +12,7 @@ from connect._sink import Sqlite, connect, pipeline, rows, sinks
 from judge import resp
 from judge.connectors import call, corewheel, crash
 from judge.polling import TIMEOUT_S, wait_for
+from judge.process import suspend
 from judge.program import COREWHEEL
 from judge.server import Server
 from judge.suite import run_functions
@@ -127,7 +130,7 @@ def another_table_answers_no_load() -> None:
         call(server, "FLUSHDB")
         call(server, "SET", "k:unsent", 1)
         for _ in range(2):
-            assert "not the table" in connect("sink", mistyped, server, *named, "--once", status=1)
+            assert "lacks rows" in connect("sink", mistyped, server, *named, "--once", status=1)
         assert not rows(mistyped)
         sink.start()
         assert wait_for("the row", lambda: call(server, "INCR", "k:evicted")) == 1001
@@ -139,6 +142,61 @@ def another_table_answers_no_load() -> None:
         connect("sink", database, server, *named, "--reset", "--take-over")
         connect("sink", database, server, *named, "--once")
         assert set(rows(database)) == {b"k:evicted", b"k:unsent"}
+
+
+def copy_database(source: Sqlite, target: Sqlite) -> None:
+    """Open connections to the target see its new content, as they would behind a pooler after a failover."""
+    with contextlib.closing(sqlite3.connect(source.path)) as reader, contextlib.closing(sqlite3.connect(target.path, TIMEOUT_S)) as writer:
+        reader.backup(writer)
+
+
+def a_table_that_lost_commits_answers_no_load() -> None:
+    database, old, current = Sqlite(), Sqlite(), Sqlite()
+    with cache(database, load_timeout_ms=1000) as (server, sink):
+        call(server, "SET", "k:balance", 1)
+        sink.wait_equal(server)
+        sink.stop()
+        copy_database(database, old)
+        call(server, "SET", "k:balance", 2)
+        call(server, "FLUSHDB")
+        connect("sink", database, server, *SINK, "--once")
+        copy_database(database, current)
+        sink.start()
+        wait_for("a load", lambda: call(server, "EXISTS", "k:absent") == 0)
+
+        copy_database(old, database)
+        assert "TRYAGAIN" in error_of(server, "GET", "k:balance")
+        sink.wait_failure("lacks rows")
+        sink.refuses("lacks rows")
+
+        copy_database(current, database)
+        sink.start()
+        assert wait_for("the row", lambda: call(server, "GET", "k:balance")) == b"2"
+        sink.stop()
+
+        copy_database(old, database)
+        call(server, "FLUSHDB")
+        connect("sink", database, server, *SINK, "--reset", "--take-over")
+        sink.start()
+        assert wait_for("the old row", lambda: call(server, "GET", "k:balance")) == b"1"
+
+
+def a_competitor_with_an_old_cursor_stands_by() -> None:
+    database = Sqlite()
+    with cache(database) as (server, first), ReadThrough(database, server) as second:
+        second.wait_log()
+        # The lock keeps it from being suspended inside a write of its own.
+        with contextlib.closing(sqlite3.connect(database.path, TIMEOUT_S)) as lock:
+            lock.execute("BEGIN IMMEDIATE")
+            suspend(second.process.pid)
+        call(server, "SET", "k:balance", 1)
+        first.wait_equal(server)
+        wait_for("the acknowledgement", lambda: not sinks(server)[0]["pending"])
+        first.stop()
+        second.process.send_signal(signal.SIGCONT)
+        second.wait_log("standing by")
+        call(server, "SET", "k:balance", 2)
+        second.wait_equal(server)
 
 
 def a_required_prefix_waits_for_its_sink() -> None:
@@ -200,4 +258,5 @@ def keys_never_look_absent_after_a_restore() -> None:
 if __name__ == "__main__":
     refusals = [a_sink_needs_a_directory, a_sink_needs_a_log, replicas_are_refused_in_both_orders]
     losses = [a_lost_directory_overwrites_no_row, a_required_prefix_waits_for_its_sink, keys_never_look_absent_after_a_restore]
-    run_functions([*refusals, *losses, a_directory_that_returns_serves_no_old_value, another_table_answers_no_load])
+    tables = [another_table_answers_no_load, a_table_that_lost_commits_answers_no_load, a_competitor_with_an_old_cursor_stands_by]
+    run_functions([*refusals, *losses, a_directory_that_returns_serves_no_old_value, *tables])

@@ -12,7 +12,7 @@
 //!    earlier is never installed.
 //! 2. A *pinned* key is in memory or known to be absent, and is not evicted.
 
-use crate::change_index::{Definitions, KEY_BYTES_MAX, ReadThrough, Sink};
+use crate::change_index::{Definitions, KEY_BYTES_MAX, Position, ReadThrough, Sink};
 use crate::key::{Db, PartitionId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
@@ -110,6 +110,8 @@ pub struct Miss {
 /// load cannot wait for the sink: its next page may need a commit that waits for this load.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Unsent {
+    /// What the sink has done already. The row is valid only if the table's cursor has reached it.
+    pub after: Option<Position>,
     /// Whether a flush or swap comes last, which deletes the row under `--delete-on-flush`.
     pub is_flushed: bool,
     /// The row's next state, as an entry of `SINK READ`.

@@ -5,9 +5,10 @@
 //! error, including a commit whose outcome is unknown, the connector reconnects and reads the
 //! stored one.
 
+use super::cursor::{SinkId, sink_of};
 use super::eviction::EvictionCheck;
 use super::gaps::Gaps;
-use super::page::{Page, SinkId, sink_of};
+use super::page::Page;
 use super::progress::Progress;
 use super::read_through::{Loaders, Source};
 use super::retry::retry;
@@ -311,12 +312,13 @@ impl Session<'_> {
                 Err(error @ Error::Fatal(_)) if self.options.read_through => error,
                 reply => return Page::parse(&reply?),
             };
-            // After the first copy, the server takes an earlier cursor for that of another table.
-            // A competing connector may have made that copy since this one read the cursor.
-            let previous = std::mem::replace(&mut self.cursor, registry::cursor(&mut self.table)?);
-            if previous == self.cursor {
+            // The server refuses a cursor that is behind the acknowledged one. That is no fault of
+            // the table if a competing connector has committed since this one read its cursor.
+            let stored = registry::cursor(&mut self.table)?;
+            if stored == self.cursor {
                 return Err(error);
             }
+            self.stand_by(sink_of(&stored))?;
         }
     }
 

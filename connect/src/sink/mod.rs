@@ -1,5 +1,6 @@
 //! `corewheel connect sink` and `load`: keys as the rows of a PostgreSQL or SQLite table.
 
+mod cursor;
 mod database;
 mod eviction;
 pub(crate) mod follow;

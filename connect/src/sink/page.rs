@@ -137,15 +137,6 @@ impl Row {
     }
 }
 
-/// Identifies one creation of a sink on one cluster. A cursor starts with it, and is otherwise
-/// opaque.
-pub(super) type SinkId = [u8; 8];
-
-/// `None` for the empty cursor of a table that has no copy yet.
-pub(super) fn sink_of(cursor: &[u8]) -> Option<SinkId> {
-    cursor.first_chunk().copied()
-}
-
 fn number<T: FromStr>(reply: &Reply) -> Result<T> {
     reply.text().parse().map_err(|_| malformed())
 }

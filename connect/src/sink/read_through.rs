@@ -4,13 +4,15 @@
 //! neither for the sink's writes nor for another group. The server keeps a miss until it is
 //! answered, and ignores a row that a write has overtaken, so a thread has no state to recover.
 
+use super::cursor::{self, Position};
 use super::database::{Cell, Location};
-use super::describe_key;
 use super::page::Row;
 use super::row::StoredRow;
 use super::table::Table;
+use super::{describe_key, registry};
 use crate::corewheel::cluster::Cluster;
 use crate::corewheel::connection::{Config, Connection};
+use crate::corewheel::partition;
 use crate::corewheel::resp::Reply;
 use crate::error::{Backoff, Error, Result};
 use crate::stream::Address;
@@ -133,6 +135,9 @@ impl Loader {
             fill.send_if_full(leader)?;
         }
 
+        // Between two transactions, a pooler can switch to a server that has lost commits.
+        table.database.begin_reading()?;
+        check_cursor(&registry::cursor(table)?, &misses)?;
         let keys: Vec<&[u8]> = misses.keys().copied().collect();
         table.find(&keys, &mut |cells| {
             let key = cells[0].unwrap_or_default();
@@ -141,12 +146,29 @@ impl Loader {
             }
             fill.send_if_full(leader)
         })?;
+        table.database.execute("COMMIT")?;
         // Only a query that has ended without an error shows that a row is absent.
         for (key, miss) in misses {
             fill.push_absent(miss.id, key);
         }
         fill.send(leader)
     }
+}
+
+/// Fails unless the table has all that the sink had acknowledged when the keys were missed.
+fn check_cursor(stored: &[u8], misses: &Misses<'_>) -> Result<()> {
+    let is_behind = |(key, miss): (&&[u8], &Miss<'_>)| {
+        miss.after
+            .is_some_and(|after| !cursor::has_reached(stored, partition::of_key(key), after))
+    };
+    if misses.iter().any(is_behind) {
+        return Err(Error::Fatal(
+            "the table lacks rows that the sink has written, so evicted keys would be old or \
+             absent; restore them, or accept that with --reset --take-over"
+                .into(),
+        ));
+    }
+    Ok(())
 }
 
 /// By key.
@@ -158,6 +180,8 @@ struct Miss<'a> {
     is_flushed: bool,
     /// The key's last entry, if the sink has yet to get that.
     entry: Option<&'a [Reply]>,
+    /// The position that the table must have reached.
+    after: Option<Position>,
 }
 
 /// A key's later load has replaced its earlier one.
@@ -168,13 +192,23 @@ fn parse_misses(reply: &Reply) -> Result<Misses<'_>> {
     };
     let mut misses = Misses::new();
     for item in items {
-        let [id, key, is_flushed, entry] = item.items() else {
+        let [id, key, is_flushed, entry, after] = item.items() else {
             return Err(malformed());
+        };
+        let after = match after.items() {
+            [] => None,
+            [sink, sequence, is_copied] => Some(Position {
+                sink: sink.text().parse().map_err(|_| malformed())?,
+                sequence: sequence.text().parse().map_err(|_| malformed())?,
+                is_copied: is_copied.text() == "1",
+            }),
+            _ => return Err(malformed()),
         };
         let miss = Miss {
             id: id.bytes(),
             is_flushed: is_flushed.text() == "1",
             entry: matches!(entry, Reply::Array(_)).then(|| entry.items()),
+            after,
         };
         misses.insert(key.bytes(), miss);
     }

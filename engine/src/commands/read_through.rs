@@ -7,7 +7,7 @@ use crate::psync::primary::{COORDINATOR_CORE, ReplicaStatus};
 use base::request::Request;
 use netio::Kernel;
 use regions::edits;
-use shards::change_index::{ReadThrough, Sink};
+use shards::change_index::{Position, ReadThrough, Sink};
 use shards::command::errors;
 use shards::number::parse_u64;
 use shards::read_through::{Miss, Unsent};
@@ -102,7 +102,7 @@ fn parse_settings(timeout: &[u8], absent: &[u8]) -> Result<ReadThrough, String> 
     })
 }
 
-/// `SINK MISSES name`: replies with each load's ID, its key and the two fields of [`Unsent`].
+/// `SINK MISSES name`: replies with each load's ID, its key and the three fields of [`Unsent`].
 pub(super) fn misses<K: Kernel>(
     ctx: &mut CommandContext<'_, K>,
     db: Db,
@@ -121,12 +121,21 @@ pub(super) fn misses<K: Kernel>(
             };
             reply.array(misses.len());
             for miss in misses {
-                reply.array(4);
+                reply.array(5);
                 reply.integer(miss.id as i64);
                 reply.bulk(&miss.key);
                 reply.integer(miss.unsent.is_flushed.into());
                 match &miss.unsent.entry {
                     Some(entry) => reply.raw(entry),
+                    None => reply.null(),
+                }
+                match miss.unsent.after.map(Position::milestone) {
+                    Some((sequence, is_copied)) => {
+                        reply.array(3);
+                        reply.integer(miss.sink as i64);
+                        reply.integer(sequence as i64);
+                        reply.integer(is_copied.into());
+                    }
                     None => reply.null(),
                 }
             }

@@ -43,6 +43,7 @@ impl Partition<'_> {
             deletion.bulk(key);
         }
         Unsent {
+            after: self.required_position(sink),
             is_flushed: acknowledged < self.flushed_at(),
             entry: (!entry.is_empty()).then(|| entry.into()),
         }

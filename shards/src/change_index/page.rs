@@ -19,6 +19,12 @@ pub struct Position {
 }
 
 impl Position {
+    /// The sequence, and whether the copy is finished. A consumer's pair never decreases, although
+    /// its copy may start again.
+    pub fn milestone(self) -> (u64, bool) {
+        (self.sequence, self.copy.is_done())
+    }
+
     /// The sequence is written relative to `base`. Adding one to the copy cursor makes that of a
     /// finished copy, the usual one, a single byte.
     pub(super) fn put(self, out: &mut Vec<u8>, base: u64) {

@@ -47,8 +47,9 @@ impl Partition<'_> {
         builder: &mut SinkPageBuilder,
     ) {
         self.store_definition();
-        if self.is_unknown_table(sink, given) {
-            builder.page.is_unknown_table = true;
+        let required = self.required_position(sink);
+        if required.is_some_and(|required| given.milestone() < required.milestone()) {
+            builder.page.is_table_behind = true;
             return;
         }
         // A partition that has lost its whole index has no older values of the sink's rows, so it
@@ -87,11 +88,13 @@ impl Partition<'_> {
         builder.page.push_position(self.scope.id, position);
     }
 
-    /// Whether a read-through sink's table has never had this partition, although keys may have
-    /// been evicted to its table. A new copy would make those keys look absent.
-    fn is_unknown_table(&self, sink: &Sink, given: Position) -> bool {
-        let has_finished_copy = self.progress(sink.id).acknowledged.copy.is_done();
-        sink.read_through.is_some() && has_finished_copy && given == Position::default()
+    /// The position that a read-through sink's table must have reached. In an earlier one, evicted
+    /// keys have old rows or none, and a new copy would not repair them.
+    pub(super) fn required_position(&self, sink: &Sink) -> Option<Position> {
+        let acknowledged = self.progress(sink.id).acknowledged;
+        // A new sink starts at the partition's clock, without having acknowledged that.
+        let has_read = acknowledged.copy != CopyCursor::START;
+        (sink.read_through.is_some() && has_read).then_some(acknowledged)
     }
 
     /// Returns the position from which to read.

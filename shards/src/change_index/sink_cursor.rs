@@ -13,8 +13,8 @@ pub const SINK_ROLLED_BACK: &str = "this data lacks writes that the sink has rea
 const READ_THROUGH_ROLLED_BACK: &str = "this data lacks writes that the sink has read, and would \
     overwrite newer rows; to continue from the rows, run `connect sink --read-through --reset \
     --discard-keys`";
-const UNKNOWN_TABLE: &str = "ERR this is not the table that the sink has written, so its evicted \
-    keys would look absent; check the URL and --table, or give up those keys with `connect sink \
+const TABLE_BEHIND: &str = "ERR this table lacks rows that the sink has written, so evicted keys \
+    would be old or absent; check the URL and --table, or accept that with `connect sink \
     --read-through --reset --take-over`";
 
 /// A cursor is encoded as the sink's ID and two numbers per partition, all little-endian.
@@ -45,8 +45,8 @@ pub struct SinkPage {
     positions: Vec<(u16, u64, u64)>,
     /// Whether the cursor shows that a partition has [gone back in time](super::history).
     pub(super) is_rolled_back: bool,
-    /// Whether it shows that a read-through sink has reached another table than before.
-    pub(super) is_unknown_table: bool,
+    /// Whether it shows that a read-through sink's table is another one, or has lost commits.
+    pub(super) is_table_behind: bool,
 }
 
 impl SinkPage {
@@ -122,8 +122,8 @@ impl SinkCursor {
             let cause = SinkCursor::why_rolled_back(self.reads_through);
             return reply.error(&format!("SUSPENDED {cause}"));
         }
-        if pages.iter().any(|page| page.is_unknown_table) {
-            return reply.error(UNKNOWN_TABLE);
+        if pages.iter().any(|page| page.is_table_behind) {
+            return reply.error(TABLE_BEHIND);
         }
         pages.iter().for_each(|page| self.advance(page));
         reply.array(6 + usize::from(self.reads_through));

@@ -35,6 +35,9 @@ pub(super) trait Database {
 
     fn begin(&mut self) -> Result<()>;
 
+    /// Starts a transaction that only reads, and so waits for no other.
+    fn begin_reading(&mut self) -> Result<()>;
+
     /// Starts a transaction that waits for all others of its kind.
     fn begin_exclusive(&mut self) -> Result<()>;
 

@@ -90,6 +90,10 @@ impl Database for Postgres {
         self.connection.execute(&self.begin)
     }
 
+    fn begin_reading(&mut self) -> Result<()> {
+        self.begin()
+    }
+
     fn begin_exclusive(&mut self) -> Result<()> {
         self.begin()?;
         self.execute("SELECT pg_advisory_xact_lock(hashtext('corewheel_sinks'))")

@@ -55,6 +55,10 @@ impl Database for Sqlite {
         self.execute("BEGIN IMMEDIATE")
     }
 
+    fn begin_reading(&mut self) -> Result<()> {
+        self.execute("BEGIN DEFERRED")
+    }
+
     /// SQLite has one writer at a time.
     fn begin_exclusive(&mut self) -> Result<()> {
         self.begin()
