@@ -1,7 +1,7 @@
 """Restores, updates, rewrites, groups and deletes one large table, each in one statement, and reports the peak memory of both processes.
 
 Needs psycopg, and release builds of both programs in COREWHEEL and COREWHEEL_SQL.
-Each million rows take about 1.5 GB of disk space in TMPDIR.
+Each million rows take about 2 GB of disk space in TMPDIR.
 """
 
 import argparse
