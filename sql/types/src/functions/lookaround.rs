@@ -85,14 +85,13 @@ impl Lookaround {
             constraints: Vec::new(),
             bytes: 0,
             captures: 0,
-            is_lazy: None,
         };
         let whole = compiler.expression(false)?;
         Ok(Self {
             whole,
             constraints: compiler.constraints,
             captures: compiler.captures,
-            is_lazy: compiler.is_lazy == Some(true),
+            is_lazy: prefers_shortest(tokens),
             folded,
         })
     }
@@ -116,6 +115,66 @@ impl Lookaround {
     }
 }
 
+/// What a group has shown so far of whether it is lazy. `None` if its parts have one length.
+#[derive(Default)]
+struct Laziness {
+    is_constraint: bool,
+    has_alternatives: bool,
+    earlier_atoms: Option<bool>,
+    /// A quantifier can still change this.
+    last_atom: Option<bool>,
+}
+
+impl Laziness {
+    fn push(&mut self, atom: Option<bool>) {
+        self.earlier_atoms = self.earlier_atoms.or(self.last_atom);
+        self.last_atom = atom;
+    }
+
+    fn quantify(&mut self, token: &str) {
+        let bounds = token.trim_matches(['{', '}', '?']);
+        if matches!(bounds, "0" | "0,0") {
+            self.last_atom = None;
+        } else if !token.starts_with('{') || bounds.contains(',') {
+            self.last_atom = Some(token[1..].ends_with('?'));
+        }
+    }
+
+    fn finish(self) -> Option<bool> {
+        if self.is_constraint {
+            None
+        } else if self.has_alternatives {
+            Some(false)
+        } else {
+            self.earlier_atoms.or(self.last_atom)
+        }
+    }
+}
+
+/// The first atom with a preference decides. Its quantifier outranks what it contains.
+fn prefers_shortest(tokens: &[String]) -> bool {
+    let mut outer_groups = Vec::new();
+    let mut group = Laziness::default();
+    for token in tokens.iter().map(String::as_str) {
+        let is_constraint = OPENERS.contains(&token);
+        if is_constraint || matches!(token, "(" | "(?:") {
+            outer_groups.push(std::mem::take(&mut group));
+            group.is_constraint = is_constraint;
+        } else if token == ")" {
+            let outer = outer_groups.pop().expect("the pattern has been compiled");
+            let inner = std::mem::replace(&mut group, outer);
+            group.push(inner.finish());
+        } else if token == "|" {
+            group.has_alternatives = true;
+        } else if token.starts_with(['*', '+', '?', '{']) {
+            group.quantify(token);
+        } else {
+            group.push(None);
+        }
+    }
+    group.finish() == Some(true)
+}
+
 struct Compiler<'a> {
     mode: &'a str,
     tokens: slice::Iter<'a, String>,
@@ -123,8 +182,6 @@ struct Compiler<'a> {
     /// The size of the automata so far.
     bytes: usize,
     captures: usize,
-    /// The preference of the first quantifier, unless the whole pattern has alternatives.
-    is_lazy: Option<bool>,
 }
 
 impl Compiler<'_> {
@@ -168,16 +225,7 @@ impl Compiler<'_> {
                     groups.push(Group::BackReference(number));
                     pattern.push_str("(\\x00)");
                 }
-                Some(token) => {
-                    let has_choice = token.starts_with(['*', '+', '?'])
-                        || token.starts_with('{') && token.contains(',');
-                    if !is_constraint && token == "|" && open_groups.is_empty() {
-                        self.is_lazy = Some(false);
-                    } else if !is_constraint && (has_choice || token == "|") {
-                        self.is_lazy.get_or_insert(token[1..].ends_with('?'));
-                    }
-                    pattern.push_str(token);
-                }
+                Some(token) => pattern.push_str(token),
             }
         }
         let config = thompson::Config::new()
