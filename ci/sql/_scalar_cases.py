@@ -255,7 +255,7 @@ jsonb_path_{match match_tz}(jsonb_build_array(<json_time>, <json_time>), '$[0].d
 jsonb_set_lax(<jsonb>, <text[]>, NULL, true, '{delete_key use_json_null return_target raise_exception}')
 json_strip_nulls(<json>)
 {json_to_tsvector(<json> jsonb_to_tsvector(<jsonb>}, '["{all string key numeric x}"]')
-ts_rewrite(<tsquery>, <tsquery>, <tsquery>)
+ts_rewrite(<tsquery>, <tsquery>, <tsquery>::text::tsquery)
 querytree(<tsquery>)
 <range> {@> <@ && << >> &< &> -|-} <range>
 <int4multirange> {+ - * <} <int4multirange>
@@ -309,6 +309,20 @@ STYLE_TEMPLATES = """
 """.strip().splitlines()
 
 # PostgreSQL answers these. We must refuse them with 0A000.
+# What random samples seldom reach.
+CORNERS = [
+    "date_part('epoch', '12:34:56.789-08:30'::timetz)",
+    "to_char('inf'::numeric, 'RN')",
+    "to_char('NaN'::numeric, '999.9PR')",
+    "'-inf'::numeric::money",
+    """'["a"]'::jsonb @? '-$[*]'""",
+    "ts_rewrite('b & c & a'::tsquery, 'a & b', 'x | (a & b & c)')",
+    "regexp_replace('ab', '(', 'X', 12, 0)",
+    r"regexp_match('aaéé', '\y(?:a*?.??){1,2}[aé]{2}')",
+    r"regexp_match('aaé', '\y(a+?|b)')",
+    r"regexp_match('aaé', '\y(b*){0}a+?')",
+    r"regexp_match('aaé', '(?=a*)(a+)+?')",
+]
 UNSUPPORTED = [
     "'<a/>'::xml",
     "substring('aaa' FROM '(a+?){0,2}')",

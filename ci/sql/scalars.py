@@ -9,7 +9,19 @@ from psycopg.pq import DiagnosticField, Format
 from psycopg.pq.abc import PGresult
 
 from judge.sql import Connection, Postgres, SqlServer
-from sql._scalar_cases import POOLS, QUADRATIC, QUERY_TEMPLATES, SPELLINGS, STYLE_TEMPLATES, STYLES, TEMPLATES, UNSUPPORTED, VALID, literals
+from sql._scalar_cases import (
+    CORNERS,
+    POOLS,
+    QUADRATIC,
+    QUERY_TEMPLATES,
+    SPELLINGS,
+    STYLE_TEMPLATES,
+    STYLES,
+    TEMPLATES,
+    UNSUPPORTED,
+    VALID,
+    literals,
+)
 
 Answer = str | tuple[list[int], list[list[bytes | None]]]
 
@@ -73,6 +85,7 @@ def expressions(samples: int, rng: random.Random) -> Iterator[str]:
     for names, texts in SPELLINGS.items():
         for name in names.split():
             yield from literals(texts, f"::{name}")
+    yield from CORNERS
     yield from generate(TEMPLATES, samples, rng)
     yield from generate(QUERY_TEMPLATES, max(1, samples // 10), rng)
     for _ in range(samples * 10):

@@ -183,6 +183,21 @@ pub(crate) fn fit_integer(value: Option<i64>, ty: Type) -> Result<Datum> {
         .ok_or_else(|| error!(NUMERIC_VALUE_OUT_OF_RANGE, "{ty} out of range"))
 }
 
+pub(crate) fn numeric_to_int(number: &Numeric, ty: Type) -> Result<Datum> {
+    check_finite(number, ty)?;
+    fit_integer(number.to_int(), ty)
+}
+
+/// For a conversion to a type that has neither infinities nor NaN.
+pub(crate) fn check_finite(number: &Numeric, ty: Type) -> Result<()> {
+    ensure!(
+        number.finite().is_some(),
+        FEATURE_NOT_SUPPORTED,
+        "cannot convert {number} to {ty}"
+    );
+    Ok(())
+}
+
 /// Rounds to the precision of a float type, and rejects an infinity or a zero that the inputs do
 /// not explain.
 pub(crate) fn fit_float(
@@ -297,14 +312,7 @@ pub fn cast(value: Datum, from: Type, to: Type, env: &dyn Env) -> Result<Datum> 
         )?
         .into(),
         (Datum::Float(number), _) if to.is_integer() => fit_integer(float_to_int(*number), to)?,
-        (Datum::Numeric(number), _) if to.is_integer() => {
-            ensure!(
-                number.finite().is_some(),
-                FEATURE_NOT_SUPPORTED,
-                "cannot convert {number} to {to}"
-            );
-            fit_integer(number.to_int(), to)?
-        }
+        (Datum::Numeric(number), _) if to.is_integer() => numeric_to_int(number, to)?,
         (Datum::Date(days), Type::Timestamp | Type::TimestampTz) => cast(
             Datum::Timestamp(datetime::midnight(*days)?),
             Type::Timestamp,

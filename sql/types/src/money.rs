@@ -1,5 +1,6 @@
 //! `money` in the C locale: a count of cents, printed as dollars.
 
+use crate::cast::check_finite;
 use crate::error::error;
 use crate::format::Format;
 use crate::internal::{Datum, Numeric, Result, Type};
@@ -20,6 +21,7 @@ pub(crate) fn amount(cents: i64) -> Numeric {
 }
 
 pub(crate) fn of_amount(amount: &Numeric) -> Result<Datum> {
+    check_finite(amount, Type::Money)?;
     checked(amount.mul(&100.into())?.to_int())
 }
 

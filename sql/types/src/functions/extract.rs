@@ -142,6 +142,10 @@ fn date_part(c: &Call) -> Result<Datum> {
                 .iter()
                 .fold(micros as f64 / 1e6, |sum, days| sum + days * 86_400.0)
         }
+        (Unit::Epoch, zoned @ Datum::Bytea(_)) => {
+            let own = ZonedTime::of(&zoned)?;
+            own.time as f64 / 1e6 - own.offset as f64
+        }
         (Unit::Epoch, _) => digits / 1e6,
         (Unit::Second, _) => (digits / 1e6).trunc() + digits % 1e6 / 1e6,
         (Unit::Millisecond, _) => (digits / 1e6).trunc() * 1e3 + digits % 1e6 / 1e3,

@@ -112,7 +112,7 @@ fn register_positional(r: &mut Registry) {
         let flags = format!("g{}", c.optional_text(5).unwrap_or(""));
         match start_position(c, 3)? {
             Some(from) => replace(c, &flags, from, occurrence.checked_sub(1)),
-            None => Ok(c.args[0].clone()),
+            None => compiled(c, c.text(1)?, &flags).map(|_| c.args[0].clone()),
         }
     });
     r.scalar(

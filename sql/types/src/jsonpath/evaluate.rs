@@ -109,6 +109,14 @@ impl<'a> Evaluator<'a> {
     /// Strict mode goes on after the first item, because a later one can fail.
     pub(super) fn exists(&mut self, chain: &'a Chain, scope: Scope<'_, 'a>) -> Result<bool> {
         let is_strict = self.path.is_strict;
+        // Here PostgreSQL skips an operand that is no number, instead of failing.
+        if let Start::Signed(_, operand) = &chain.start
+            && chain.steps.is_empty()
+            && !is_strict
+        {
+            let items = self.operand(operand, scope)?;
+            return Ok(items.iter().any(|item| item.number().is_some()));
+        }
         let mut is_found = false;
         _ = self.chain(chain, scope, &mut |_| {
             is_found = true;

@@ -97,6 +97,20 @@ impl Node {
         }
     }
 
+    /// Sorts all operands, also inside a substitute, but does not flatten them.
+    fn sort(&mut self) {
+        match self {
+            Self::Term(_) => {}
+            Self::Replaced(inner) => inner.sort(),
+            Self::Operation(operator, children) => {
+                children.iter_mut().for_each(Self::sort);
+                if !matches!(operator, Some(Operator::Phrase(_))) {
+                    children.sort_by(Self::order);
+                }
+            }
+        }
+    }
+
     fn size(&self) -> usize {
         match self {
             Self::Term(_) => 1,
@@ -134,6 +148,7 @@ impl Node {
             if missing.peek().is_none() {
                 children = others;
                 children.extend(copy()?);
+                children.iter_mut().for_each(Self::sort);
                 children.sort_by(Self::order);
             }
         }

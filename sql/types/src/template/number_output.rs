@@ -4,12 +4,13 @@ use bigdecimal::RoundingMode;
 
 use super::number::{Template, Token};
 use super::{in_case_of, ordinal_suffix, roman};
-use crate::cast::{fit_integer, float_to_int};
+use crate::cast::{fit_integer, float_to_int, numeric_to_int};
 use crate::error::ensure;
 use crate::internal::{Datum, Numeric, Result, Type};
 
 /// The length of the longest Roman numeral.
 const ROMAN_WIDTH: usize = 15;
+const NAN: &str = "NaN";
 
 pub(crate) fn format_number(value: &Datum, ty: Type, template: &str) -> Result<String> {
     let mut template = Template::parse(template)?;
@@ -91,7 +92,7 @@ fn scientific(value: &Datum, template: &Template) -> Result<String> {
 fn roman_numeral(value: &Datum, template: &Template) -> Result<String> {
     let number = match value {
         Datum::Float(number) => float_to_int(*number),
-        _ => fit_integer(to_numeric(value).to_int(), Type::Int4)?.as_int(),
+        _ => numeric_to_int(&to_numeric(value), Type::Int4)?.as_int(),
     };
     let numeral = match number {
         Some(number @ 1..=3999) => roman(number),
@@ -186,6 +187,10 @@ impl<'a> Writer<'a> {
                 }
             };
             match name {
+                // PostgreSQL's output ends where the three letters run out.
+                "9" | "0" | "." if self.digits == NAN && self.slot == self.padding + NAN.len() => {
+                    break;
+                }
                 "9" | "0" | "." => self.fill_slot(name == "0"),
                 "," if self.follows_digit => self.out.push(','),
                 "MI" | "SG" if self.is_negative => self.out.push('-'),
