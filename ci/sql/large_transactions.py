@@ -286,7 +286,8 @@ class Triggers(Compared):
 
 
 class Groups(Compared):
-    flags = ("--sql-query-memory-mb", "8")
+    # A query gets 16 times this for temporary files, and writes its rows again in each pass.
+    flags = ("--sql-query-memory-mb", "8" if QUICK else "128")
 
     def test_more_groups_than_fit(self) -> None:
         rows = f"SELECT g, g % 3 AS few, nullif(g * 7919 % {ROWS}, 5) AS many FROM generate_series(1, {3 * ROWS}) g"
@@ -413,7 +414,7 @@ class Drops(unittest.TestCase):
         client = self.enterContext(server.engine.client())
         connection.execute("CREATE TABLE kept AS SELECT 1 AS n; CREATE TABLE t (id int PRIMARY KEY, body text)")
         connection.execute("INSERT INTO t SELECT g, repeat(md5(g::text), 30) FROM generate_series(1, 30000) g")
-        wait_for("the history to be freed", lambda: info(client, "mem_sql_history") < 100_000)
+        wait_for("the history to be freed", lambda: info(client, "mem_sql_history") < 10_000)
         entries, reads = info(client, "spill_entries"), info(client, "spill_reads")
         self.assertGreater(entries, 4000)
         with server.connect() as reader:
