@@ -255,7 +255,7 @@ jsonb_path_{match match_tz}(jsonb_build_array(<json_time>, <json_time>), '$[0].d
 jsonb_set_lax(<jsonb>, <text[]>, NULL, true, '{delete_key use_json_null return_target raise_exception}')
 json_strip_nulls(<json>)
 {json_to_tsvector(<json> jsonb_to_tsvector(<jsonb>}, '["{all string key numeric x}"]')
-ts_rewrite(<tsquery>, <tsquery>, <tsquery>::text::tsquery)
+ts_rewrite(<tsquery>, <tsquery>, <tsquery>)
 querytree(<tsquery>)
 <range> {@> <@ && << >> &< &> -|-} <range>
 <int4multirange> {+ - * <} <int4multirange>

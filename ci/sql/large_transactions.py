@@ -286,8 +286,7 @@ class Triggers(Compared):
 
 
 class Groups(Compared):
-    # A query gets 16 times this for temporary files, and writes its rows again in each pass.
-    flags = ("--sql-query-memory-mb", "8" if QUICK else "128")
+    flags = ("--sql-query-memory-mb", "8")
 
     def test_more_groups_than_fit(self) -> None:
         rows = f"SELECT g, g % 3 AS few, nullif(g * 7919 % {ROWS}, 5) AS many FROM generate_series(1, {3 * ROWS}) g"
