@@ -1,5 +1,6 @@
 //! Runs of batches in the temporary file of a query whose operators exceed their memory.
 
+use std::collections::VecDeque;
 use std::io::Cursor;
 use std::sync::Arc;
 
@@ -16,10 +17,33 @@ pub(crate) const BLOCK_BYTES: usize = 32 << 10;
 
 /// A sequence of batches in a spill file. The last ones stay in memory until they fill a block.
 pub(crate) struct Run {
-    file: Arc<SpillFile>,
-    blocks: Vec<Extent>,
+    blocks: Blocks,
     pending: Vec<Batch>,
     pending_bytes: usize,
+}
+
+/// The unread blocks of a run. Each is freed once it has been read, so the file's size does not
+/// depend on how many passes an operator makes over its rows.
+struct Blocks {
+    file: Arc<SpillFile>,
+    extents: VecDeque<Extent>,
+}
+
+impl Iterator for Blocks {
+    type Item = Result<Batch>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        let extent = self.extents.pop_front()?;
+        let block = self.file.read(extent);
+        self.file.free(&[extent]);
+        Some(block.map_err(Failure::from).and_then(decode))
+    }
+}
+
+impl Drop for Blocks {
+    fn drop(&mut self) {
+        self.file.free(self.extents.make_contiguous());
+    }
 }
 
 fn encode(batch: Batch) -> Result<Vec<u8>> {
@@ -46,15 +70,17 @@ fn decode(block: Vec<u8>) -> Result<Batch> {
 impl Run {
     pub(crate) fn new(file: &Arc<SpillFile>) -> Self {
         Self {
-            file: file.clone(),
-            blocks: Vec::new(),
+            blocks: Blocks {
+                file: file.clone(),
+                extents: VecDeque::new(),
+            },
             pending: Vec::new(),
             pending_bytes: 0,
         }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.blocks.is_empty() && self.pending.is_empty()
+        self.blocks.extents.is_empty() && self.pending.is_empty()
     }
 
     pub(crate) fn push(&mut self, batch: Batch) -> Result<()> {
@@ -63,7 +89,8 @@ impl Run {
             self.pending.push(piece.compact()?);
             if self.pending_bytes >= BLOCK_BYTES {
                 let block = encode(Batch::concat(&std::mem::take(&mut self.pending))?)?;
-                self.blocks.push(self.file.append(block)?);
+                let extent = self.blocks.file.append(block)?;
+                self.blocks.extents.push_back(extent);
                 self.pending_bytes = 0;
             }
         }
@@ -71,19 +98,8 @@ impl Run {
     }
 
     pub(crate) fn read(self) -> Batches {
-        let Self {
-            file,
-            blocks,
-            pending,
-            ..
-        } = self;
-        stream::iter(
-            blocks
-                .into_iter()
-                .map(move |block| decode(file.read(block)?))
-                .chain(pending.into_iter().map(Ok)),
-        )
-        .boxed()
+        let pending = self.pending.into_iter().map(Ok);
+        stream::iter(self.blocks.chain(pending)).boxed()
     }
 }
 
@@ -112,12 +128,27 @@ mod tests {
     #[test]
     fn rows_come_back_in_order() {
         let run = written(1 << 20).unwrap();
-        assert!(run.file.bytes() > 100_000);
+        assert!(run.blocks.file.bytes() > 100_000);
         let batches: Vec<_> = block_on(run.read().try_collect()).unwrap();
         assert_eq!(
             Batch::concat(&batches).unwrap().to_rows(&TYPES).unwrap(),
             rows()
         );
+    }
+
+    #[test]
+    fn copying_a_run_needs_no_more_space_than_one_copy() {
+        let mut run = written(250_000).unwrap();
+        let file = run.blocks.file.clone();
+        for _ in 0..5 {
+            let mut batches = std::mem::replace(&mut run, Run::new(&file)).read();
+            while let Some(batch) = block_on(batches.try_next()).unwrap() {
+                run.push(batch).unwrap();
+            }
+        }
+        assert!(file.written_bytes() > 600_000);
+        drop(run);
+        assert_eq!(file.bytes(), 0);
     }
 
     #[test]

@@ -71,6 +71,11 @@ impl SpillFile {
         self.space().used.bytes()
     }
 
+    /// The size of all blocks so far, including those that have been freed.
+    pub fn written_bytes(&self) -> usize {
+        self.space().end as usize
+    }
+
     /// Writes a block.
     pub fn append(&self, mut block: Vec<u8>) -> Result<Extent> {
         let extent = self.allocate(block.len() + AES_256_GCM.tag_len())?;

@@ -9,7 +9,7 @@ use sql_types::Type;
 use super::accumulators::{Accumulators, accumulators};
 use super::groups::{Groups, Runs};
 use super::overflow::{Overflow, comparable};
-use super::{Execution, Frame, positions, project};
+use super::{Execution, Frame, place, positions, project};
 use crate::batch::{self, Batch, Batches, Column, Sink, produce};
 use crate::error::Result;
 use crate::operator::{Aggregate, Tree, operands};
@@ -140,7 +140,8 @@ impl Spec {
             if let Some(overflow) = &mut state.overflow {
                 self.execution.pause().await?;
                 let rows = runs.continuing_rows(&batch)?;
-                let resident = overflow.divert(&batch.slice(0, rows), 0..self.keys.len())?;
+                let of_run = batch.slice(0, rows);
+                let resident = overflow.divert(&of_run, &of_run.arrays[..self.keys.len()])?;
                 self.add(&mut state, &resident)?;
                 if rows == batch.rows {
                     continue;
@@ -198,15 +199,8 @@ impl Frame {
         for (id, call) in calls.iter().filter(|(id, call)| {
             outputs.iter().any(|(wanted, _)| wanted == id) || operands(call).any(Expr::is_volatile)
         }) {
-            let place = |operand: &Expr| {
-                let position = exprs
-                    .iter()
-                    .position(|known| known == operand && !operand.is_volatile())
-                    .unwrap_or(exprs.len());
-                exprs.extend((position == exprs.len()).then(|| operand.clone()));
-                position
-            };
-            spec.operands.push(operands(call).map(place).collect());
+            let places = operands(call).map(|operand| place(&mut exprs, operand));
+            spec.operands.push(places.collect());
             spec.calls.push(call.clone());
             columns.push((*id, call.function.ret));
         }

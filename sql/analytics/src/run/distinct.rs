@@ -3,10 +3,9 @@
 //! Rows that [overflow](super::overflow) are numbered, so that the results of all parts can be
 //! merged into that order again.
 
-use std::ops::Range;
 use std::sync::Arc;
 
-use arrow::array::Int64Array;
+use arrow::array::{ArrayRef, Int64Array};
 use arrow::compute::SortOptions;
 use futures::TryStreamExt;
 use sql_planner::internal::Expr;
@@ -14,17 +13,21 @@ use sql_types::Type;
 
 use super::groups::Groups;
 use super::overflow::Overflow;
-use super::{Execution, Frame, project, references, sort};
+use super::{Execution, Frame, place, project, references, sort};
 use crate::batch::{self, Batch, Batches, Column, Sink, produce};
 use crate::error::Result;
 use crate::operator::Tree;
 use crate::spill::Run;
 
-/// The input's columns are those of the result, followed by the keys.
+/// The input's columns are those of the result, followed by the keys that are not among them.
 struct Spec {
     execution: Arc<Execution>,
+    /// The number of columns in the result.
     width: usize,
+    /// The number of columns in the input, without the row's number.
+    input_width: usize,
     keys: Vec<Type>,
+    key_positions: Vec<usize>,
 }
 
 impl Frame {
@@ -34,11 +37,15 @@ impl Frame {
         keys: &[Expr],
         outputs: &[Column],
     ) -> Result<Batches> {
-        let input = self.stream(input, &[&references(outputs)[..], keys].concat())?;
+        let mut exprs = references(outputs);
+        let key_positions = keys.iter().map(|key| place(&mut exprs, key)).collect();
+        let input = self.stream(input, &exprs)?;
         let spec = Arc::new(Spec {
             execution: self.execution.clone(),
             width: outputs.len(),
+            input_width: exprs.len(),
             keys: keys.iter().map(|key| key.ty).collect(),
+            key_positions,
         });
         Ok(spec.first_rows(input, false))
     }
@@ -90,7 +97,7 @@ impl Spec {
                 let numbers = Int64Array::from_iter_values(numbers);
                 batch.arrays.push(Arc::new(numbers));
             }
-            let resident = overflow.divert(&batch, self.key_columns())?;
+            let resident = overflow.divert(&batch, &self.keys_of(&batch))?;
             let new_rows = self.new_rows(&mut seen, &resident)?;
             schema.get_or_insert_with(|| new_rows.schema());
             collisions.push(new_rows)?;
@@ -113,15 +120,14 @@ impl Spec {
         sort::merge(results, schema, &[SortOptions::default()], batch::MAX_ROWS)
     }
 
-    fn key_columns(&self) -> Range<usize> {
-        self.width..self.width + self.keys.len()
+    fn keys_of(&self, batch: &Batch) -> Vec<ArrayRef> {
+        batch.project(self.key_positions.iter().copied()).arrays
     }
 
-    /// The rows whose keys have not been seen, without those keys.
+    /// The rows whose keys have not been seen, without the columns that are only keys.
     fn new_rows(&self, seen: &mut Groups, batch: &Batch) -> Result<Batch> {
-        let keys = self.key_columns();
-        let new_rows = seen.assign(&batch.arrays[keys.clone()], batch.rows)?;
-        let others = (0..keys.start).chain(keys.end..batch.arrays.len());
+        let new_rows = seen.assign(&self.keys_of(batch), batch.rows)?;
+        let others = (0..self.width).chain(self.input_width..batch.arrays.len());
         batch.project(others).take(&new_rows)
     }
 }

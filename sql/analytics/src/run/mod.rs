@@ -74,6 +74,15 @@ pub(crate) fn references(columns: &[Column]) -> Vec<Expr> {
         .collect()
 }
 
+/// The position of `expr`, which is added unless an equal expression gives the same value.
+fn place(exprs: &mut Vec<Expr>, expr: &Expr) -> usize {
+    let known = exprs.iter().position(|known| known == expr);
+    known.filter(|_| !expr.is_volatile()).unwrap_or_else(|| {
+        exprs.push(expr.clone());
+        exprs.len() - 1
+    })
+}
+
 /// The columns that expressions read, in ascending order.
 fn columns_of<'a>(exprs: impl IntoIterator<Item = &'a Expr>) -> Vec<Column> {
     exprs
@@ -180,7 +189,7 @@ impl Execution {
     pub(crate) fn spilled_bytes(&self) -> usize {
         lock(&self.spill_file)
             .as_ref()
-            .map_or(0, |file| file.bytes())
+            .map_or(0, |file| file.written_bytes())
     }
 
     /// Every loop over batches calls this. It fails if the statement was interrupted.

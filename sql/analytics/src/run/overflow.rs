@@ -5,8 +5,6 @@
 //! the same way. No group is divided, so an aggregate needs no mergeable state, and gets its rows
 //! in their order.
 
-use std::ops::Range;
-
 use arrow::array::ArrayRef;
 use arrow::buffer::BooleanBuffer;
 use futures::{StreamExt, TryStreamExt, stream};
@@ -82,9 +80,9 @@ impl Overflow {
         })
     }
 
-    /// Keeps the rows of other groups, and returns the rest. `keys` are positions of columns.
-    pub(super) fn divert(&mut self, batch: &Batch, keys: Range<usize>) -> Result<Batch> {
-        let keys = comparable(&batch.arrays[keys], &self.types)?;
+    /// Keeps the rows of other groups, and returns the rest. `keys` are columns of the batch.
+    pub(super) fn divert(&mut self, batch: &Batch, keys: &[ArrayRef]) -> Result<Batch> {
+        let keys = comparable(keys, &self.types)?;
         let hashes = self.hasher.hash_with_nulls(&keys, batch.rows)?;
         let part_of = |hash: &u64| {
             let is_resident = self.resident.binary_search(hash).is_ok();
