@@ -12,6 +12,7 @@ use regex_automata::nfa::thompson::{self, NFA, State};
 use regex_automata::util::primitives::StateID;
 
 use super::backtrack::Backtracker;
+use super::preference::{Preference, is_quantifier};
 use super::regex::{MAX_AUTOMATON_BYTES, invalid, too_complex};
 use crate::env::Progress;
 use crate::internal::{Env, Letters, Result};
@@ -91,7 +92,7 @@ impl Lookaround {
             whole,
             constraints: compiler.constraints,
             captures: compiler.captures,
-            is_lazy: prefers_shortest(tokens),
+            is_lazy: Preference::of_pattern(tokens).is_lazy(),
             folded,
         })
     }
@@ -113,66 +114,6 @@ impl Lookaround {
             .all(|own| chars.next().map(fold) == Some(fold(own)));
         is_same.then_some(rest.len() - chars.as_str().len())
     }
-}
-
-/// What a group has shown so far of whether it is lazy. `None` if its parts have one length.
-#[derive(Default)]
-struct Laziness {
-    is_constraint: bool,
-    has_alternatives: bool,
-    earlier_atoms: Option<bool>,
-    /// A quantifier can still change this.
-    last_atom: Option<bool>,
-}
-
-impl Laziness {
-    fn push(&mut self, atom: Option<bool>) {
-        self.earlier_atoms = self.earlier_atoms.or(self.last_atom);
-        self.last_atom = atom;
-    }
-
-    fn quantify(&mut self, token: &str) {
-        let bounds = token.trim_matches(['{', '}', '?']);
-        if matches!(bounds, "0" | "0,0") {
-            self.last_atom = None;
-        } else if !token.starts_with('{') || bounds.contains(',') {
-            self.last_atom = Some(token[1..].ends_with('?'));
-        }
-    }
-
-    fn finish(self) -> Option<bool> {
-        if self.is_constraint {
-            None
-        } else if self.has_alternatives {
-            Some(false)
-        } else {
-            self.earlier_atoms.or(self.last_atom)
-        }
-    }
-}
-
-/// The first atom with a preference decides. Its quantifier outranks what it contains.
-fn prefers_shortest(tokens: &[String]) -> bool {
-    let mut outer_groups = Vec::new();
-    let mut group = Laziness::default();
-    for token in tokens.iter().map(String::as_str) {
-        let is_constraint = OPENERS.contains(&token);
-        if is_constraint || matches!(token, "(" | "(?:") {
-            outer_groups.push(std::mem::take(&mut group));
-            group.is_constraint = is_constraint;
-        } else if token == ")" {
-            let outer = outer_groups.pop().expect("the pattern has been compiled");
-            let inner = std::mem::replace(&mut group, outer);
-            group.push(inner.finish());
-        } else if token == "|" {
-            group.has_alternatives = true;
-        } else if token.starts_with(['*', '+', '?', '{']) {
-            group.quantify(token);
-        } else {
-            group.push(None);
-        }
-    }
-    group.finish() == Some(true)
 }
 
 struct Compiler<'a> {
@@ -249,7 +190,7 @@ impl Compiler<'_> {
             .tokens
             .as_slice()
             .first()
-            .is_some_and(|next| next.starts_with(['*', '+', '?', '{']))
+            .is_some_and(|next| is_quantifier(next))
         {
             return Err(invalid("quantifier operand invalid"));
         }

@@ -36,6 +36,7 @@ mod network;
 mod operator_names;
 mod pattern;
 mod posix_syntax;
+mod preference;
 mod range;
 mod regex;
 mod registry;

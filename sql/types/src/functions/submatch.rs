@@ -15,6 +15,7 @@ use regex_automata::hybrid::dfa::{Cache, DFA};
 use regex_automata::nfa::thompson::{self, WhichCaptures};
 use regex_automata::{Anchored, Input, MatchKind};
 
+use super::preference::{Preference, bounds, is_quantifier};
 use super::regex::{MAX_AUTOMATON_BYTES, invalid, too_complex, unsupported};
 use crate::env::Progress;
 use crate::internal::{Env, Error, Result};
@@ -64,31 +65,6 @@ impl Submatcher {
         search.captures[0] = Some(start..end);
         search.divide(&self.root.division, start..end)?;
         Ok(search.captures)
-    }
-}
-
-#[derive(Clone, Copy, Default)]
-struct Preference {
-    /// `None` if the expression has only one length.
-    lazy: Option<bool>,
-    /// Whether it has both lazy and greedy parts.
-    mixed: bool,
-}
-
-impl Preference {
-    fn then(self, next: Self) -> Self {
-        let conflict = self
-            .lazy
-            .zip(next.lazy)
-            .is_some_and(|(first, second)| first != second);
-        Self {
-            lazy: self.lazy.or(next.lazy),
-            mixed: self.mixed || next.mixed || conflict,
-        }
-    }
-
-    fn is_lazy(self) -> bool {
-        self.lazy == Some(true)
     }
 }
 
@@ -206,13 +182,8 @@ impl Compiler<'_> {
             .map(|branch| &*branch.pattern)
             .collect::<Vec<_>>()
             .join("|");
-        let preference = branches.iter().fold(
-            Preference {
-                lazy: Some(false),
-                mixed: false,
-            },
-            |all, branch| all.then(branch.preference),
-        );
+        let preferences = branches.iter().map(|branch| branch.preference);
+        let preference = preferences.reduce(Preference::or).unwrap_or_default();
         let Some(last) = branches.iter().rposition(Node::has_groups) else {
             return Ok(Node {
                 pattern,
@@ -303,28 +274,18 @@ impl Compiler<'_> {
     }
 
     fn quantified(&mut self, atom: Node) -> Result<Node> {
-        let Some(token) = self
-            .tokens
-            .next_if(|token| token.starts_with(['*', '+', '?', '{']))
-        else {
+        let Some(token) = self.tokens.next_if(|token| is_quantifier(token)) else {
             return Ok(atom);
         };
-        let bounds = match &token[..1] {
-            "*" => "0,",
-            "+" => "1,",
-            "?" => "0,1",
-            _ => token.trim_matches(['{', '}', '?']),
-        };
-        let (min, max) = bounds.split_once(',').unwrap_or((bounds, bounds));
+        let (min, max) = bounds(token);
         let count = |text: &str| {
             text.parse::<usize>()
                 .map_err(|_| invalid("invalid repetition count(s)"))
         };
         let min = count(min)?;
         let max = (!max.is_empty()).then(|| count(max)).transpose()?;
-        let lazy = bounds.contains(',').then(|| token[1..].ends_with('?'));
         let pattern = format!("{}{token}", atom.pattern);
-        let preference = Preference { lazy, mixed: false }.then(atom.preference);
+        let preference = atom.preference.repeated(token);
         let division = match (min, max) {
             (_, Some(0)) => return Ok(Node::default()),
             _ if !atom.has_groups() => Division::None,
