@@ -297,7 +297,7 @@ pub fn cast(value: Datum, from: Type, to: Type, env: &dyn Env) -> Result<Datum> 
         (Datum::Text(text), Type::Int4) if from == Type::Char => {
             text.bytes().next().map_or(0, i64::from).into()
         }
-        (Datum::Text(text), _) => Datum::from_text(text, to, env)?,
+        (Datum::Text(text), _) if from != Type::TsQuery => Datum::from_text(text, to, env)?,
         (Datum::Int(number), _) if !to.is_string() => cast_integer(*number, from, to)?,
         (Datum::Float(number), Type::Float4) => {
             fit_float(*number, to, number.is_infinite(), *number == 0.0)?

@@ -93,7 +93,7 @@ impl Datum {
             Type::Point | Type::Box => crate::geometry::parse(text, ty)?,
             Type::Bit | Type::VarBit => crate::bits::parse(text)?,
             Type::TsVector => Vector::parse(text)?.into_datum()?,
-            Type::TsQuery => Query::parse(text, None)?.to_string().into(),
+            Type::TsQuery => Query::parse(text, None)?.into_datum(),
             Type::Citext => env.letters().citext(text),
             Type::Hstore => crate::hstore::parse(text)?,
             Type::Int2Vector => Datum::collect(
@@ -156,6 +156,12 @@ impl Datum {
             Datum::Int(number) => _ = write!(out, "{number}"),
             Datum::Float(number) => out.push_str(&format_float(*number, ty)),
             Datum::Numeric(number) => _ = write!(out, "{number}"),
+            Datum::Text(text)
+                if ty == Type::TsQuery
+                    && let Ok(query) = Query::parse(text, None) =>
+            {
+                _ = write!(out, "{query}")
+            }
             Datum::Text(text)
             | Datum::Bpchar(text)
             | Datum::Citext(text)

@@ -392,7 +392,7 @@ fn query(c: &Call, index: usize) -> Result<Query> {
 }
 
 fn stored(query: Result<Query>) -> Result<Datum> {
-    Ok(query?.to_string().into())
+    query.map(Query::into_datum)
 }
 
 fn edited(c: &Call, edit: impl FnOnce(&mut Vector)) -> Result<Datum> {

@@ -1,4 +1,4 @@
-//! Text search. Values of `tsvector` and `tsquery` are stored as their canonical text.
+//! Text search. Values of `tsvector` and `tsquery` are stored as text in their input syntax.
 
 mod configuration;
 mod dictionary;

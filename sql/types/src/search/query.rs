@@ -6,7 +6,7 @@ use std::fmt;
 use super::vector::WEIGHT_LETTERS;
 use super::{Configuration, Vector, parse_weight, quote_word, split_word};
 use crate::error::{ensure, error};
-use crate::{Error, Result};
+use crate::internal::{Datum, Error, Result};
 
 /// Operators and operands together. It also bounds the depth of the tree.
 pub(super) const NODES_MAX: usize = 4096;
@@ -375,6 +375,12 @@ impl Query {
         }
     }
 
+    /// The stored form. Unlike the output, it has the parentheses of `a & (b & c)`, which affect
+    /// equality and `ts_rewrite`.
+    pub(crate) fn into_datum(self) -> Datum {
+        format!("{self:#}").into()
+    }
+
     fn write(&self, f: &mut fmt::Formatter<'_>, required_precedence: u8) -> fmt::Result {
         match self {
             Self::Empty => Ok(()),
@@ -401,7 +407,9 @@ impl Query {
             }
             Self::Not(operand) => f.write_str("!").and_then(|()| operand.write(f, 4)),
             Self::Binary(operator, _) if operator.precedence() < required_precedence => {
-                write!(f, "( {self} )")
+                f.write_str("( ")?;
+                self.write(f, 0)?;
+                f.write_str(" )")
             }
             Self::Binary(operator, operands) => {
                 operands[0].write(f, operator.precedence())?;
@@ -411,10 +419,8 @@ impl Query {
                     Operator::Phrase(1) => f.write_str(" <-> "),
                     Operator::Phrase(distance) => write!(f, " <{distance}> "),
                 }?;
-                operands[1].write(
-                    f,
-                    operator.precedence() + u8::from(matches!(operator, Operator::Phrase(_))),
-                )
+                let shows_grouping = f.alternate() || matches!(operator, Operator::Phrase(_));
+                operands[1].write(f, operator.precedence() + u8::from(shows_grouping))
             }
         }
     }
