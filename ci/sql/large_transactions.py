@@ -297,6 +297,8 @@ class Groups(Compared):
             "SELECT many * 0.5, (many % 2)::float8, avg(g)::numeric(20, 2) FROM t GROUP BY 1, 2",
             "SELECT DISTINCT wide FROM t",
             "SELECT count(DISTINCT wide) FROM t",
+            "SELECT few, count(*), count(DISTINCT wide) FILTER (WHERE few = 1), sum(DISTINCT many * 0.5) FROM t GROUP BY few",
+            "SELECT string_agg(DISTINCT many::text, ','), array_agg(DISTINCT many ORDER BY many DESC), max(DISTINCT g::float8) FROM t",
             "SELECT wide FROM t UNION SELECT wide || 'x' FROM t",
             "SELECT row_number() OVER (), g FROM (SELECT DISTINCT ON (many) g FROM t ORDER BY many, g DESC) s",
             "SELECT few, wide, count(*) FROM (SELECT * FROM t ORDER BY few OFFSET 0) s GROUP BY few, wide ORDER BY few",

@@ -11,7 +11,6 @@ from judge.suite import run_functions
 
 WIDE = "(select g, repeat('x', 5000) || g as t from generate_series(1, 1000000000) g)"
 TOO_LARGE = [
-    f"select count(distinct t) from {WIDE} s",
     f"select string_agg(t, '' order by g) from {WIDE} s",
     f"select count(*) from {WIDE} x join {WIDE} y on x.t < y.t",
     f"select t, count(*) over () from {WIDE} s",
@@ -25,6 +24,7 @@ SPILLING = [
     f"select t, count(*) from {WIDE} s group by t",
     f"select g, max(t) from {WIDE} s group by g",
     f"select count(*) from (select distinct t from {WIDE} s) d",
+    f"select count(distinct t) from {WIDE} s",
     f"with s as materialized {WIDE} select count(*) from s",
     f"do $$ declare r record; begin for r in select * from {WIDE} s loop end loop; end $$",
 ]

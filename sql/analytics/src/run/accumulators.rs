@@ -2,7 +2,7 @@
 //! columns.
 
 use std::cmp::Ordering;
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -16,6 +16,8 @@ use sql_types::internal::{
     sort_interruptibly, sqlstate,
 };
 
+use super::Execution;
+use super::distinct_call::DistinctCall;
 use crate::batch::{self, Batch, Builder, data_type, decimal, true_rows};
 use crate::error::Result;
 use crate::operator::operands;
@@ -28,17 +30,24 @@ pub(super) trait Accumulators: Send {
     fn finish(&mut self, groups: Range<usize>) -> Result<ArrayRef>;
 
     fn size(&self) -> usize;
+
+    /// The only kind of state that can spill.
+    fn as_distinct(&mut self) -> Option<&mut DistinctCall> {
+        None
+    }
 }
 
 pub(super) fn accumulators(
     call: &AggregateCall,
-    context: &Arc<Context>,
-    vectorization: bool,
+    execution: &Arc<Execution>,
 ) -> Box<dyn Accumulators> {
+    if call.distinct {
+        return Box::new(DistinctCall::new(call, execution));
+    }
     let function = &call.function;
     let has_filter = call.filter.is_some();
     let is_plain =
-        vectorization && function.routine().is_none() && !call.distinct && call.order.is_empty();
+        execution.tuning.vectorization && function.routine().is_none() && call.order.is_empty();
     let is_average = function.name == "avg";
     let ty = call.args.first().map_or(Type::Int8, |arg| arg.ty);
     match (function.name, ty) {
@@ -67,7 +76,7 @@ pub(super) fn accumulators(
         }),
         _ => Box::new(General {
             call: call.clone(),
-            context: context.clone(),
+            context: execution.context.clone(),
             states: Vec::new(),
             bytes: 0,
         }),
@@ -329,7 +338,7 @@ impl Accumulators for ExactSums {
     }
 }
 
-/// Any call, row by row.
+/// Any call without `DISTINCT`, row by row.
 struct General {
     call: AggregateCall,
     context: Arc<Context>,
@@ -341,8 +350,6 @@ enum State {
     Running(Accumulator),
     /// The rows of a call with `ORDER BY`.
     Buffered(Vec<Row>),
-    /// The rows of a call with `DISTINCT`, which PostgreSQL also aggregates in ascending order.
-    Distinct(BTreeSet<Row>),
 }
 
 fn compare(order: &[SortKey], left: &[Datum], right: &[Datum]) -> Ordering {
@@ -366,57 +373,69 @@ fn compare(order: &[SortKey], left: &[Datum], right: &[Datum]) -> Ordering {
         .unwrap_or(Ordering::Equal)
 }
 
+/// The types of a call's arguments and sort keys.
+pub(super) fn row_types(call: &AggregateCall) -> Vec<Type> {
+    let width = call.args.len() + call.order.len();
+    operands(call).take(width).map(|value| value.ty).collect()
+}
+
+/// The position and group of each row that passes the call's `FILTER`.
+pub(super) fn passing_rows<'a>(
+    call: &AggregateCall,
+    operands: &Batch,
+    groups: &'a [usize],
+) -> impl Iterator<Item = (usize, usize)> + use<'a> {
+    let condition = operands.arrays.last().filter(|_| call.filter.is_some());
+    let passing = condition.map(true_rows);
+    let rows = groups.iter().copied().enumerate();
+    rows.filter(move |(row, _)| passing.as_ref().is_none_or(|passing| passing.value(*row)))
+}
+
+/// Aggregates all rows of a group in the order that the call asks for.
+pub(super) fn ordered_result(
+    call: &AggregateCall,
+    mut rows: Vec<Row>,
+    context: &Context,
+) -> sql_types::Result<Datum> {
+    let mut accumulator = call.function.accumulator();
+    let width = call.args.len();
+    sort_interruptibly(&mut rows, context, |left, right| {
+        compare(&call.order, &left[width..], &right[width..])
+    })?;
+    rows.iter()
+        .try_for_each(|row| accumulator.update(&row[..width], context))?;
+    accumulator.finish(context)
+}
+
 impl General {
     fn extend(&mut self, count: usize) {
         let call = &self.call;
-        self.states
-            .resize_with(count.max(self.states.len()), || match () {
-                () if call.distinct => State::Distinct(BTreeSet::new()),
-                () if !call.order.is_empty() => State::Buffered(Vec::new()),
-                () => State::Running(call.function.accumulator()),
-            });
+        self.states.resize_with(count.max(self.states.len()), || {
+            if call.order.is_empty() {
+                State::Running(call.function.accumulator())
+            } else {
+                State::Buffered(Vec::new())
+            }
+        });
     }
 
     fn result(&self, state: State) -> sql_types::Result<Datum> {
-        let call = &self.call;
-        let context = &*self.context;
-        let mut rows = match state {
-            State::Running(accumulator) => return accumulator.finish(context),
-            State::Buffered(rows) => rows,
-            State::Distinct(rows) => rows.into_iter().collect(),
-        };
-        let mut accumulator = call.function.accumulator();
-        let width = call.args.len();
-        sort_interruptibly(&mut rows, context, |left, right| {
-            compare(&call.order, &left[width..], &right[width..])
-        })?;
-        rows.iter()
-            .try_for_each(|row| accumulator.update(&row[..width], context))?;
-        accumulator.finish(context)
+        match state {
+            State::Running(accumulator) => accumulator.finish(&*self.context),
+            State::Buffered(rows) => ordered_result(&self.call, rows, &self.context),
+        }
     }
 }
 
 impl Accumulators for General {
     fn update(&mut self, batch: &Batch, groups: &[usize], count: usize) -> Result<()> {
         self.extend(count);
-        let types: Vec<_> = operands(&self.call)
-            .map(|operand| operand.ty)
-            .take(self.call.args.len() + self.call.order.len())
-            .collect();
-        let passing = batch
-            .arrays
-            .last()
-            .filter(|_| self.call.filter.is_some())
-            .map(true_rows);
+        let types = row_types(&self.call);
         let counted = self.bytes;
-        for (position, group) in groups
-            .iter()
-            .enumerate()
-            .filter(|(row, _)| passing.as_ref().is_none_or(|passing| passing.value(*row)))
-        {
+        for (position, group) in passing_rows(&self.call, batch, groups) {
             let row = batch.row(&types, position)?;
             let bytes = row_size(&row);
-            match &mut self.states[*group] {
+            match &mut self.states[group] {
                 State::Running(accumulator) => {
                     let before = accumulator.memory_size();
                     accumulator.update(&row, &*self.context)?;
@@ -426,7 +445,6 @@ impl Accumulators for General {
                     rows.push(row);
                     self.bytes += bytes;
                 }
-                State::Distinct(rows) => self.bytes += if rows.insert(row) { bytes } else { 0 },
             }
             if self.bytes > counted + batch::MAX_BYTES {
                 self.context.memory().check(self.bytes - counted)?;

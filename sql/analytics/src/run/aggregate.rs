@@ -7,6 +7,7 @@ use sql_planner::internal::{AggregateCall, Budget, Expr};
 use sql_types::Type;
 
 use super::accumulators::{Accumulators, accumulators};
+use super::distinct_call::DistinctCall;
 use super::groups::{Groups, Runs};
 use super::overflow::{Overflow, comparable};
 use super::{Execution, Frame, place, positions, project};
@@ -38,11 +39,43 @@ struct State {
     overflow: Option<Overflow>,
 }
 
+impl State {
+    fn charge(&mut self) -> Result<()> {
+        let call_bytes: usize = self.accumulators.iter().map(|call| call.size()).sum();
+        let growth = (self.key_bytes + call_bytes).saturating_sub(self.budget.bytes());
+        Ok(self.budget.charge_bytes(growth)?)
+    }
+
+    fn distinct_calls(&mut self) -> impl Iterator<Item = &mut DistinctCall> {
+        let calls = self.accumulators.iter_mut();
+        calls.filter_map(|call| call.as_distinct())
+    }
+
+    async fn spill_calls(&mut self, is_due: fn(&DistinctCall) -> bool) -> Result<()> {
+        for call in &mut self.accumulators {
+            if let Some(call) = call.as_distinct().filter(|call| is_due(call)) {
+                let others = self.budget.bytes().saturating_sub(call.size());
+                self.budget.resize(others);
+                call.spill().await?;
+            }
+        }
+        self.charge()
+    }
+
+    async fn merge_spilled_calls(&mut self) -> Result<()> {
+        self.spill_calls(DistinctCall::has_spilled).await?;
+        for call in self.distinct_calls() {
+            if call.has_spilled() {
+                call.merge_spilled().await?;
+            }
+        }
+        Ok(())
+    }
+}
+
 impl Spec {
     fn state(&self) -> Result<State> {
-        let Execution {
-            context, tuning, ..
-        } = &*self.execution;
+        let context = &self.execution.context;
         Ok(State {
             groups: Groups::new(self.keys.clone(), self.presorted > 0, context.memory())?,
             keys: Vec::new(),
@@ -50,14 +83,14 @@ impl Spec {
             accumulators: self
                 .calls
                 .iter()
-                .map(|call| accumulators(call, context, tuning.vectorization))
+                .map(|call| accumulators(call, &self.execution))
                 .collect(),
             budget: context.memory().budget(),
             overflow: None,
         })
     }
 
-    fn add(&self, state: &mut State, batch: &Batch) -> Result<()> {
+    async fn add(&self, state: &mut State, batch: &Batch) -> Result<()> {
         let keys = batch.project(0..self.keys.len());
         let first_rows = state.groups.assign(&keys.arrays, batch.rows)?;
         if !first_rows.is_empty() {
@@ -73,20 +106,14 @@ impl Spec {
                 state.groups.count,
             )?;
         }
-        let bytes = state.key_bytes
-            + state
-                .accumulators
-                .iter()
-                .map(|accumulators| accumulators.size())
-                .sum::<usize>();
-        Ok(state
-            .budget
-            .charge_bytes(bytes.saturating_sub(state.budget.bytes()))?)
+        state.charge()?;
+        state.spill_calls(DistinctCall::is_full).await
     }
 
     /// Ends the groups in memory, and then those that have overflowed.
     async fn finish(self: &Arc<Self>, mut state: State, sink: &Sink) -> Result<()> {
         let parts = state.overflow.take().map(Overflow::into_parts);
+        state.merge_spilled_calls().await?;
         self.send_groups(state, sink).await?;
         for part in parts.into_iter().flatten() {
             sink.send_all(self.clone().groups(part.read())).await?;
@@ -142,7 +169,7 @@ impl Spec {
                 let rows = runs.continuing_rows(&batch)?;
                 let of_run = batch.slice(0, rows);
                 let resident = overflow.divert(&of_run, &of_run.arrays[..self.keys.len()])?;
-                self.add(&mut state, &resident)?;
+                self.add(&mut state, &resident).await?;
                 if rows == batch.rows {
                     continue;
                 }
@@ -152,11 +179,11 @@ impl Spec {
             }
             let (complete, rest) = runs.split(batch)?;
             if let Some(complete) = complete {
-                self.add(&mut state, &complete)?;
+                self.add(&mut state, &complete).await?;
                 self.finish(std::mem::replace(&mut state, self.state()?), &sink)
                     .await?;
             }
-            self.add(&mut state, &rest)?;
+            self.add(&mut state, &rest).await?;
             self.start_overflow_if_full(&mut state)?;
         }
         self.finish(state, &sink).await

@@ -7,6 +7,7 @@ mod accumulators;
 mod advice;
 mod aggregate;
 mod distinct;
+mod distinct_call;
 mod evaluate;
 mod exchange;
 mod groups;

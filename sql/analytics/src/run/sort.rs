@@ -29,7 +29,7 @@ const FAN_IN: usize = 32;
 /// The size of the batches of a `Merge`, which is small because a `LIMIT` may need few rows.
 const MERGED_ROWS: usize = 64;
 
-fn options(order: &[SortKey]) -> Vec<SortOptions> {
+pub(super) fn options(order: &[SortKey]) -> Vec<SortOptions> {
     order
         .iter()
         .map(|key| SortOptions::new(key.descending, key.nulls_first))
@@ -81,7 +81,7 @@ pub(super) fn merge(
 }
 
 /// Its batches end with the sort keys.
-struct Sorter {
+pub(super) struct Sorter {
     execution: Arc<Execution>,
     options: Vec<SortOptions>,
     fetch: Option<usize>,
@@ -98,7 +98,27 @@ struct Sorter {
 }
 
 impl Sorter {
-    async fn push(&mut self, batch: Batch) -> Result<()> {
+    /// With `fetch`, it may drop all but that many first rows.
+    pub(super) fn new(
+        execution: &Arc<Execution>,
+        options: Vec<SortOptions>,
+        fetch: Option<usize>,
+    ) -> Self {
+        Self {
+            execution: execution.clone(),
+            options,
+            fetch,
+            unsorted: Vec::new(),
+            unsorted_rows: 0,
+            sorted: Vec::new(),
+            spilled: Vec::new(),
+            sample: Batch::default(),
+            row_bytes: 0,
+            budget: execution.context.memory().budget(),
+        }
+    }
+
+    pub(super) async fn push(&mut self, batch: Batch) -> Result<()> {
         let Some(row_bytes) = batch.size().checked_div(batch.rows) else {
             return Ok(());
         };
@@ -203,15 +223,30 @@ impl Sorter {
         )
     }
 
-    /// Sends the rows so far, and starts again.
-    async fn finish(&mut self, sink: &Sink) -> Result<()> {
+    /// Writes the rows in memory to the temporary file.
+    pub(super) async fn flush(&mut self) -> Result<()> {
+        if !self.unsorted.is_empty() {
+            self.sort_run()?;
+        }
+        if self.sorted.is_empty() {
+            return Ok(());
+        }
+        self.spill().await
+    }
+
+    /// The rows so far, in order. Their memory stays charged to the sorter.
+    pub(super) fn take_merged(&mut self) -> Result<Batches> {
         if !self.unsorted.is_empty() {
             self.sort_run()?;
         }
         let mut runs = self.read_spilled(0)?;
         runs.extend(self.take_sorted());
-        let merged = self.merge(runs)?;
-        sink.send_all(merged).await?;
+        self.merge(runs)
+    }
+
+    /// Sends the rows so far, and starts again.
+    async fn finish(&mut self, sink: &Sink) -> Result<()> {
+        sink.send_all(self.take_merged()?).await?;
         self.budget.clear();
         Ok(())
     }
@@ -273,18 +308,7 @@ impl Frame {
             .collect();
         let mut input = self.stream(input, &exprs)?;
         let mut runs = Runs::new(keys[..sort.presorted].iter().copied());
-        let mut sorter = Sorter {
-            execution: self.execution.clone(),
-            options: options(&sort.order),
-            fetch: sort.fetch,
-            unsorted: Vec::new(),
-            unsorted_rows: 0,
-            sorted: Vec::new(),
-            spilled: Vec::new(),
-            sample: Batch::default(),
-            row_bytes: 0,
-            budget: self.execution.context.memory().budget(),
-        };
+        let mut sorter = Sorter::new(&self.execution, options(&sort.order), sort.fetch);
         let output = produce(|sink| async move {
             while let Some(batch) = input.try_next().await? {
                 let (complete, rest) = runs.split(batch)?;
