@@ -30,6 +30,8 @@ const PURGE_DELAY_MS: c_long = 10_000;
 const SCARCE_PURGE_DELAY_MS: c_long = 1000;
 /// `mi_option_purge_delay`.
 const OPTION_PURGE_DELAY: c_int = 15;
+/// `mi_option_arena_purge_mult`. mimalloc multiplies the delay by it.
+const OPTION_PURGE_DELAY_FACTOR: c_int = 24;
 
 // SAFETY: these match the declarations in `mimalloc.h`, and any thread may call the functions at
 // any time.
@@ -146,6 +148,7 @@ fn limit_free_c_memory() {}
 /// Sets the purge delay that suits the resident size, and returns whether memory is scarce.
 fn set_purge_delay(resident: u64, available: u64) -> bool {
     let is_scarce = resident > available / 100 * FAST_SAMPLE_PERCENT;
+    mi_option_set(OPTION_PURGE_DELAY_FACTOR, 1);
     mi_option_set(
         OPTION_PURGE_DELAY,
         if is_scarce {
@@ -175,9 +178,9 @@ mod tests {
         );
     }
 
-    /// Reads the option by its name, which shows that [`OPTION_PURGE_DELAY`] is the right number
-    /// for this version of mimalloc.
-    fn purge_delay_ms() -> u64 {
+    /// Reads an option by its name, which shows that its number is right for this version of
+    /// mimalloc.
+    fn option(name: &str) -> u64 {
         unsafe extern "C" fn append(text: *const c_char, listing: *mut c_void) {
             // SAFETY: mimalloc passes a terminated string, and the pointer given below.
             unsafe { (*listing.cast::<String>()).push_str(&CStr::from_ptr(text).to_string_lossy()) }
@@ -186,7 +189,7 @@ mod tests {
         // SAFETY: the callback runs only during this call.
         unsafe { mi_options_print_out(append, (&raw mut listing).cast()) };
         let (_, rest) = listing
-            .split_once("'purge_delay':")
+            .split_once(&format!("'{name}':"))
             .expect("the option is listed");
         rest.split_whitespace()
             .next()
@@ -201,10 +204,8 @@ mod tests {
             (851, true, 1000),
             (100, false, 10_000),
         ] {
-            assert_eq!(
-                (set_purge_delay(resident, 1000), purge_delay_ms()),
-                (is_scarce, delay_ms)
-            );
+            assert_eq!(set_purge_delay(resident, 1000), is_scarce);
+            assert_eq!(option("purge_delay") * option("arena_purge_mult"), delay_ms);
         }
     }
 }
