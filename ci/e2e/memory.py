@@ -110,6 +110,18 @@ def case_defragments_by_default() -> None:
         assert stat(client, "active_defrag_key_hits") > 0
 
 
+def case_defragments_versioned_stores() -> None:
+    with server() as target, target.client() as client:
+        empty = target.rss_bytes()
+        # Each value fills a leaf.
+        run(client, (["KV.PUT", f"{i:05}", b"v" * 3500] for i in range(20_000)))
+        run(client, (["KV.DEL", f"{i:05}"] for i in range(20_000) if i % 10))
+        run(client, [["KV.COMPACT", client.call("KV.PUT", "last", "")[0]]])
+        limit = empty + 40 * MIB
+        wait_for(f"an RSS below {limit}", lambda: target.rss_bytes() < limit, ignoring=(), details=lambda: resp.info(client, "memory"))
+        assert b"v" * 3500 in client.call("KV.GET", "19990")
+
+
 def case_large_values_request_no_huge_pages() -> None:
     """The kernel would fill the gaps between them again after defragmentation."""
     with server() as target, target.client() as client:
@@ -139,6 +151,7 @@ if __name__ == "__main__":
         case_pipelined_values_are_not_copied,
         case_unread_replies_stay_within_the_bound,
         case_defragments_by_default,
+        case_defragments_versioned_stores,
         case_large_values_request_no_huge_pages,
         case_purge_during_shard_transfers,
     ]

@@ -8,9 +8,10 @@
 //! A *drain* is a cheaper cycle of one pass. It only empties the emptiest record pages into the
 //! others, and reads no other record.
 //!
-//! A pass visits the timing wheel, the key tables and the large collections. The wheel cannot look
-//! up a handle, so a record with an expiry time moves when the pass reaches its wheel entry. Before
-//! that, a sweep frees dead slots and rebuilds the wheel's own chunks.
+//! A pass visits the timing wheel, the key tables, the large collections and the leaves of the
+//! stores. The wheel cannot look up a handle, so a record with an expiry time moves when the pass
+//! reaches its wheel entry. Before that, a sweep frees dead slots and rebuilds the wheel's own
+//! chunks.
 //!
 //! A move copies bytes unchanged and keeps every table's order. Snapshots and scans remember keys
 //! and hashes, never handles, so they are unaffected. Any command may run between two steps; an
@@ -24,6 +25,7 @@ use crate::keyspace::Keyspace;
 use crate::storage::heap::{Handle, Heap, Relocation};
 use crate::value::{Large, LargeValue, with_large};
 use crate::wheel::BATCH;
+use store::{LeafCursor, Stores};
 
 /// Defragmentation counters since the last `CONFIG RESETSTAT`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -61,7 +63,6 @@ struct Pass {
     plans_drain: bool,
 }
 
-#[derive(Clone, Copy)]
 enum Position {
     /// The count bounds this phase, because deletions can restart a sweep.
     Sweep {
@@ -79,6 +80,7 @@ enum Position {
         index: usize,
         cursor: u64,
     },
+    Leaves(LeafCursor),
 }
 
 /// The parts of a shard that hold or refer to allocations.
@@ -88,6 +90,7 @@ pub(crate) struct Context<'a> {
     pub(crate) larges: &'a mut Larges,
     pub(crate) expirer: &'a mut Expirer,
     pub(crate) indexing: &'a mut Indexing,
+    pub(crate) stores: &'a mut Stores,
     pub(crate) key_seed: &'a KeySeed,
 }
 
@@ -134,7 +137,7 @@ impl Defrag {
                 pass.relocation = cx.heap.plan_drain();
             }
             if let Some(next) =
-                relocate_at(cx, pass.position, &mut pass.relocation, &mut self.counts)
+                relocate_at(cx, &pass.position, &mut pass.relocation, &mut self.counts)
             {
                 pass.position = next;
                 continue;
@@ -156,11 +159,11 @@ impl Defrag {
 /// Processes a few allocations. Returns the next position, or `None` at the end of the pass.
 fn relocate_at(
     cx: &mut Context<'_>,
-    position: Position,
+    position: &Position,
     pass: &mut Relocation,
     counts: &mut DefragCounts,
 ) -> Option<Position> {
-    Some(match position {
+    Some(match *position {
         Position::Sweep { entries } if entries == 0 || !cx.expirer.is_sweeping() => {
             Position::Wheel { cursor: 0 }
         }
@@ -230,7 +233,11 @@ fn relocate_at(
             }
         }
         Position::Collections { index, cursor } => {
-            let large = cx.larges.slot_mut(index)?.as_mut();
+            let Some(slot) = cx.larges.slot_mut(index) else {
+                let first_leaf = cx.stores.first_leaf().filter(|_| pass.has_reallocations());
+                return first_leaf.map(Position::Leaves);
+            };
+            let large = slot.as_mut();
             if matches!(large, Some(Large::Hash(_))) {
                 cx.indexing.invalidate_addresses();
             }
@@ -240,6 +247,10 @@ fn relocate_at(
                 index: index + usize::from(next.is_none()),
                 cursor: next.unwrap_or(0),
             }
+        }
+        Position::Leaves(ref cursor) => {
+            let reallocate = |bytes: &mut Vec<u8>| pass.reallocate_vec(bytes);
+            Position::Leaves(cx.stores.defrag_leaf(cursor.clone(), reallocate)?)
         }
     })
 }

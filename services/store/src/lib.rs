@@ -48,6 +48,8 @@ pub use service::{
 pub use signals::Signal;
 pub use snapshot::Snapshot;
 #[doc(hidden)]
+pub use stores::defrag::LeafCursor;
+#[doc(hidden)]
 pub use stores::editor::{CHANGE_INDEX_PREFIX, Editor};
 #[doc(hidden)]
 pub use stores::erase::{Erasure, Tally};

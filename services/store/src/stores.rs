@@ -1,6 +1,7 @@
 //! A shard's stores: runs commands and background work on them, and collects the effects to log.
 
 mod cold;
+pub(crate) mod defrag;
 pub(crate) mod editor;
 pub(crate) mod erase;
 mod floor;

@@ -10,6 +10,7 @@ mod bulk;
 mod cold;
 #[cfg(test)]
 mod cold_tests;
+mod defrag;
 mod discard;
 mod linked;
 mod postings;

@@ -37,6 +37,7 @@ impl Shard {
             larges: &mut self.larges,
             expirer: &mut self.expirer,
             indexing: &mut self.indexing,
+            stores: &mut self.store_host.stores,
             key_seed: &self.config.key_seed,
         };
         self.defrag.step(&mut context, budget)

@@ -60,14 +60,17 @@ impl Relocation {
         pages.get(page) == Some(&true)
     }
 
+    /// Whether the pass moves any allocation of the global allocator.
+    pub(crate) fn has_reallocations(&self) -> bool {
+        self.frontier.is_none() && !self.only_drains()
+    }
+
     /// Whether the caller should copy an allocation of the global allocator. That allocator does
     /// not report page utilization, but it fills one page at a time, so copying everything once
     /// compacts it.
     pub(crate) fn reallocates(&mut self, bytes: usize) -> bool {
         self.count(
-            self.frontier.is_none()
-                && !self.only_drains()
-                && (1..=REALLOCATED_BYTES_MAX).contains(&bytes),
+            self.has_reallocations() && (1..=REALLOCATED_BYTES_MAX).contains(&bytes),
             bytes,
         )
     }
