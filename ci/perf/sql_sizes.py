@@ -7,6 +7,7 @@ Needs postgresql-15, psycopg, and the programs in COREWHEEL and COREWHEEL_SQL.
 """
 
 import argparse
+import time
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -16,6 +17,8 @@ from judge.sql import Connection, Postgres, SqlServer
 
 # History that small is left by an idle database.
 HISTORY_BYTES_MAX = 4096
+# INFO shows the history as of the last periodic tick, which can be before the last commit.
+INFO_DELAY_S = 1
 PEOPLE = "CREATE TABLE t (id {key} PRIMARY KEY, email text, status int)"
 PERSON = "INSERT INTO t SELECT {key}, {email}, g % 50 FROM generate_series({{first}}, {{last}}) g"
 NUMBERED_EMAIL = "'user' || g || '@example.com'"
@@ -59,6 +62,7 @@ CASES = [
 
 def our_sizes(server: SqlServer) -> list[int]:
     with server.engine.client() as engine:
+        time.sleep(INFO_DELAY_S)
         wait_for("the end of the history", lambda: int(resp.info(engine)["mem_sql_history"]) < HISTORY_BYTES_MAX)
         memory = resp.charged_memory(engine)
         engine.call("SAVE")
@@ -71,7 +75,8 @@ def measure(server: SqlServer | Postgres, case: Case, rows: int) -> list[float]:
 
     def sizes(connection: Connection) -> list[int]:
         if isinstance(server, SqlServer):
-            # The changes of the last commit stay, so that must be a small one.
+            # The lock waits until a large commit has been applied. The changes of the last commit stay, so that must be a small one.
+            connection.execute("DO $$ BEGIN LOCK t; END $$")
             connection.execute("COMMENT ON TABLE t IS 'measured'")
             return our_sizes(server)
         connection.execute("VACUUM t")

@@ -299,7 +299,7 @@ class Servers(unittest.TestCase):
         self.assertFalse(future.done(), sql)
         return future
 
-    def check(self, case: Case) -> None:
+    def check(self, case: Case, key_type: str = "int") -> None:
         indexed, plain, reference = sessions = [
             self.connect(),
             self.connect(options="-c search_path=plain,public"),
@@ -312,7 +312,7 @@ class Servers(unittest.TestCase):
             rng, ids = random.Random(f"{seed} {indexes}"), itertools.count(61)
             rows = case.rows(rng, range(1, 61))
             for session in sessions:
-                table = "plain.t (id int" if session is plain else "t (id int PRIMARY KEY"
+                table = f"plain.t (id {key_type}" if session is plain else f"t (id {key_type} PRIMARY KEY"
                 session.execute(f"DROP TABLE IF EXISTS {table.split()[0]}; CREATE TABLE {table}, {columns}); INSERT INTO t VALUES {rows}")
             for index in indexes.split("; "):
                 indexed.execute(f"CREATE INDEX ON t {index}")
@@ -345,6 +345,10 @@ class Servers(unittest.TestCase):
 
     def test_text_search_and_trigrams(self) -> None:
         self.check(TEXT)
+
+    def test_indexes_that_number_their_rows(self) -> None:
+        for case in (CONTAINERS, TEXT):
+            self.check(case, "numeric")
 
     def test_ranges_and_networks(self) -> None:
         self.check(RANGES)
@@ -529,8 +533,8 @@ class Servers(unittest.TestCase):
             self.assertLessEqual({result for result in results if len(result) == 5}, {"23P01", "40001", "40P01"})
             self.assertEqual(outcome(self.observer, OVERLAPS), [(0,)])
 
-    def busy_table(self) -> None:
-        self.observer.execute("""DROP TABLE IF EXISTS busy; CREATE TABLE busy (id int PRIMARY KEY, u int, tags int[]);
+    def busy_table(self, key_type: str = "int") -> None:
+        self.observer.execute(f"""DROP TABLE IF EXISTS busy; CREATE TABLE busy (id {key_type} PRIMARY KEY, u int, tags int[]);
             INSERT INTO busy SELECT g, g, ARRAY[g % 7, 7 + g % 5] FROM generate_series(1, 1200) g""")
 
     def index_states(self) -> Any:
@@ -546,7 +550,7 @@ class Servers(unittest.TestCase):
             self.assertRegex(self.plan(indexed, sql), "Index (Only )?Scan")
             self.assertEqual(outcome(indexed, sql), outcome(plain, sql), sql)
 
-    def test_concurrent_builds_miss_no_write(self) -> None:
+    def run_beside_writers(self, *statements: str) -> None:
         def write(session: Connection, number: int) -> None:
             rng = random.Random(number)
             for fresh in itertools.takewhile(lambda _: not stop.is_set(), itertools.count(10_000 * (number + 1))):
@@ -557,22 +561,32 @@ class Servers(unittest.TestCase):
                 session.execute(f"BEGIN; {sql}")
                 session.execute(rng.choice(["COMMIT", "COMMIT", "ROLLBACK"]))
 
-        self.busy_table()
         stop = threading.Event()
         writers = [self.pool.submit(write, self.connect(), number) for number in range(2)]
         try:
-            for sql in [
-                "CREATE UNIQUE INDEX CONCURRENTLY busy_u ON busy (u) INCLUDE (id, tags)",
-                "CREATE INDEX CONCURRENTLY busy_tags ON busy USING gin (tags)",
-                "CREATE INDEX CONCURRENTLY busy_sum ON busy ((u + id)) WHERE u > 600",
-                "CREATE INDEX CONCURRENTLY busy_dropped ON busy (tags)",
-                "REINDEX INDEX CONCURRENTLY busy_sum",
-                "DROP INDEX CONCURRENTLY busy_dropped",
-            ]:
+            for sql in statements:
                 self.observer.execute(sql)
         finally:
             stop.set()
         self.assertEqual([writer.result() for writer in writers], [None, None])
+
+    def test_concurrent_builds_number_each_row_once(self) -> None:
+        self.busy_table("numeric")
+        self.run_beside_writers("CREATE INDEX CONCURRENTLY busy_tags ON busy USING gin (tags)", "REINDEX INDEX CONCURRENTLY busy_tags")
+        self.assert_complete(*(f"tags @> '{{{tag}}}'" for tag in range(12)))
+        self.observer.execute("DELETE FROM busy")
+        wait_for("an empty index", lambda: outcome(self.observer, "SELECT pg_relation_size('busy_tags')") == [(0,)])
+
+    def test_concurrent_builds_miss_no_write(self) -> None:
+        self.busy_table()
+        self.run_beside_writers(
+            "CREATE UNIQUE INDEX CONCURRENTLY busy_u ON busy (u) INCLUDE (id, tags)",
+            "CREATE INDEX CONCURRENTLY busy_tags ON busy USING gin (tags)",
+            "CREATE INDEX CONCURRENTLY busy_sum ON busy ((u + id)) WHERE u > 600",
+            "CREATE INDEX CONCURRENTLY busy_dropped ON busy (tags)",
+            "REINDEX INDEX CONCURRENTLY busy_sum",
+            "DROP INDEX CONCURRENTLY busy_dropped",
+        )
         self.assertEqual(self.index_states(), [("busy_sum", True), ("busy_tags", True), ("busy_u", True)])
         self.assert_complete("u > 0", "u > 600 AND u + id IS NOT NULL", *(f"tags @> '{{{tag}}}'" for tag in range(12)))
 

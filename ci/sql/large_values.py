@@ -210,6 +210,33 @@ class PostingLists(Case):
                 self.server.restart()
                 self.connect()
 
+    def test_a_long_key_is_not_repeated_in_each_entry(self) -> None:
+        self.start()
+        self.db.execute("""CREATE EXTENSION pg_trgm; CREATE TABLE t (id uuid PRIMARY KEY, email text); SET enable_seqscan = off;
+            INSERT INTO t SELECT md5(g::text)::uuid, 'user' || g || '@example.com' FROM generate_series(1, 1000) g""")
+        size = "SELECT pg_relation_size('t_email_idx')"
+        self.db.execute("CREATE INDEX ON t USING gin (email gin_trgm_ops)")
+        # With the key in each of a row's 22 entries, they would take over 400 bytes.
+        self.assertIn(self.value(size), range(1000, 150 * 1000))
+        # A copy of the database must not give its new rows the numbers of the old ones.
+        self.db.execute("CREATE DATABASE copy TEMPLATE " + str(self.value("SELECT current_database()")))
+        with self.server.connect(dbname="copy") as copy:
+            copy.execute("SET enable_seqscan = off; INSERT INTO t SELECT gen_random_uuid(), 'newcomer' FROM generate_series(1, 50)")
+            copy.execute("DELETE FROM t WHERE email LIKE 'user1%'")
+            self.assertEqual(self.value("SELECT count(*) FROM t WHERE email LIKE 'user%'", copy), 888)
+            self.assertEqual(self.value("SELECT count(*) FROM t WHERE email LIKE 'newcomer%'", copy), 50)
+        with self.server.connect() as reader:
+            reader.execute("BEGIN ISOLATION LEVEL REPEATABLE READ; SET LOCAL enable_seqscan = off; TABLE t")
+            self.db.execute("UPDATE t SET id = gen_random_uuid() WHERE email LIKE 'user99%'")
+            old_keys = "SELECT count(*) FROM t WHERE email LIKE 'user99%' AND id = md5(substring(email FROM '[0-9]+'))::uuid"
+            self.assertEqual([self.value(old_keys, reader), self.value(old_keys)], [11, 0])
+        self.server.restart()
+        self.connect()
+        self.db.execute("SET enable_seqscan = off; INSERT INTO t VALUES (gen_random_uuid(), 'user99@example.org')")
+        self.assertEqual(self.value("SELECT count(*) FROM t WHERE email LIKE 'user99%'"), 12)
+        self.db.execute("UPDATE t SET email = NULL")
+        wait_for("an empty index", lambda: self.value(size) == 0)
+
     def test_the_stored_lists_open_without_the_discarded_table(self) -> None:
         server = SqlServer(*DISK_TIER)
         subprocess.run(["tar", "-C", server.engine.folder.name, "-xf", POSTINGS_FIXTURE], check=True)

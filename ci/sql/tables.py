@@ -23,7 +23,7 @@ from judge.suite import QUICK, run_classes
 HERE = Path(__file__).resolve().parent
 FIXTURE = HERE.parent / "fixtures/sql"
 # The fixtures of each storage format, with the suffix of their scripts.
-FORMATS = {"1": "", "2": "_v2", "2_columns": "_v2_columns", "3": "_v3", "4": "_v4", "5": "_v5", "6": "_v6"}
+FORMATS = {"1": "", "2": "_v2", "2_columns": "_v2_columns", "3": "_v3", "4": "_v4", "5": "_v5", "6": "_v6", "7": "_v7"}
 # The OIDs of the types that are not built in differ between servers.
 USER_TYPES = 10_000
 VALUES = {

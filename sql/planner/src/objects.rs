@@ -340,6 +340,9 @@ pub struct IndexOptions {
     /// The version of the collations with which the entries were made, if they depend on any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub collation_version: Option<String>,
+    /// Whether its terms name a row by a number, rather than by its key.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub numbers_rows: bool,
 }
 
 impl IndexOptions {

@@ -244,6 +244,7 @@ impl IndexContents {
                 parameters: Vec::new(),
                 collations: Default::default(),
                 collation_version: None,
+                numbers_rows: false,
                 ..options
             },
         }

@@ -34,6 +34,7 @@ mod random;
 mod resource_settings;
 pub(crate) mod restart;
 mod roles;
+pub(crate) mod row_numbers;
 pub(crate) mod row_store;
 mod rows;
 pub(crate) mod scope;

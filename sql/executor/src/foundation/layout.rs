@@ -22,6 +22,8 @@
 //!   with NULL for other columns
 //! - Entry of another method than B-tree: key part, [term](sql_types::index), row's key → The row's
 //!   key without its identifier
+//! - The same in an index that numbers its rows: key part, term, row's number → That number. Its
+//!   other entries are described in `evaluation/row_numbers.rs`
 
 pub(crate) mod large;
 
@@ -50,6 +52,8 @@ pub(crate) const FOURTH_FORMAT: u32 = 4;
 pub(crate) const FIFTH_FORMAT: u32 = 5;
 /// Has rows with [`large`] values. The first writer of one records it, without DDL.
 pub(crate) const SIXTH_FORMAT: u32 = 6;
+/// Has indexes that number their rows.
+pub(crate) const SEVENTH_FORMAT: u32 = 7;
 pub(crate) const CATALOG: u32 = 0;
 pub(crate) const NOTIFICATIONS: u32 = 1;
 pub(crate) const CATALOG_LOG: u32 = 2;

@@ -205,6 +205,19 @@ impl OperatorClass {
         matches!(self, Self::Hash | Self::Ordered)
     }
 
+    /// Whether a typical value has several terms.
+    pub fn has_many_terms(self) -> bool {
+        matches!(
+            self,
+            Self::Array
+                | Self::Json
+                | Self::JsonPath
+                | Self::Lexemes
+                | Self::Trigrams
+                | Self::Paths
+        )
+    }
+
     /// Whether a search has spans for each size of value, most of which are empty in any one index.
     pub fn is_sparse(self) -> bool {
         matches!(self, Self::Interval | Self::Plane)

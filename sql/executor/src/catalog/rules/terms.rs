@@ -46,14 +46,14 @@ impl BoundIndex {
         self.tagged(EXCLUSION_LOCK, &hash_term(values))
     }
 
-    fn tagged(&self, tag: u8, rest: &[u8]) -> Vec<u8> {
+    pub(crate) fn tagged(&self, tag: u8, rest: &[u8]) -> Vec<u8> {
         let mut key = layout::key(self.definition.storage, []);
         key.push(tag);
         key.extend_from_slice(rest);
         key
     }
 
-    /// The keys of the entries for these values, without the row's key.
+    /// The keys of the entries for these values, without the row's key or number.
     pub(crate) fn terms(&self, values: &[Datum], letters: Letters) -> Result<BTreeSet<Term>> {
         let mut all = Vec::new();
         for (part, value) in values.iter().enumerate() {

@@ -16,10 +16,10 @@ use self::partitions::PartitionScan;
 use super::access::{AccessPath, Keys, Needs};
 use super::nearest::NearestRows;
 use crate::catalog::rules::Rules;
-use crate::evaluation::Context;
 use crate::evaluation::explain::Stage;
 use crate::evaluation::large_values::{RowSource, batch_len};
 use crate::evaluation::usage::ScanReport;
+use crate::evaluation::{Context, row_numbers};
 use crate::foundation::layout::large;
 use crate::foundation::offload::leave_io_thread;
 use crate::foundation::short::SHORT_READ_BYTES;
@@ -56,8 +56,7 @@ pub(crate) struct Cursor {
     first_rows: Option<Page>,
     /// The rest of a page whose large values were too many for one batch.
     unexpanded: Page,
-    /// The keys of the rows found so far, if the path can find one twice.
-    seen: Option<(HashSet<Bytes>, Budget)>,
+    seen: Seen,
     /// Rows that have been read, and for which a filter with side effects has yet to be evaluated.
     untested: VecDeque<Row>,
     partitions: Option<Box<PartitionScan>>,
@@ -65,6 +64,24 @@ pub(crate) struct Cursor {
     /// How many rows the caller expects to need.
     expected_rows: Option<usize>,
     nearest: Option<Box<NearestRows>>,
+}
+
+/// The keys and numbers of the rows found so far, if the path can find one twice. Each starts with
+/// the identifier of its table or index.
+#[derive(Default)]
+struct Seen(Option<(HashSet<Bytes>, Budget)>);
+
+impl Seen {
+    /// Returns whether it is new.
+    fn insert(&mut self, context: &Context, name: &[u8]) -> Result<bool> {
+        let empty = || (HashSet::new(), context.budget());
+        let (names, budget) = self.0.get_or_insert_with(empty);
+        let is_new = names.insert(Bytes::copy_from_slice(name));
+        if is_new {
+            budget.charge_bytes(name.len() + 2 * size_of::<Bytes>())?;
+        }
+        Ok(is_new)
+    }
 }
 
 impl Cursor {
@@ -337,6 +354,7 @@ impl Cursor {
             .entries
             .drain(..self.entries.len().min(BATCH_ROWS))
             .collect();
+        let entries = self.with_row_keys(context, entries).await?;
         let table = self.path.table();
         let mut rows = Page::new();
         let mut keys = Vec::with_capacity(entries.len());
@@ -355,14 +373,8 @@ impl Cursor {
             } else {
                 layout::referenced_key(table, &value)
             };
-            if self.path.may_repeat() {
-                let (seen, budget) = self
-                    .seen
-                    .get_or_insert_with(|| (HashSet::new(), context.budget()));
-                if !seen.insert(Bytes::copy_from_slice(&key)) {
-                    continue;
-                }
-                budget.charge_bytes(key.len() + 2 * size_of::<Bytes>())?;
+            if self.path.may_repeat() && !self.seen.insert(context, &key)? {
+                continue;
             }
             match () {
                 () if is_row => rows.push((key, value)),
@@ -374,6 +386,28 @@ impl Cursor {
         }
         rows.extend(fetch(context, keys, self.view).await?);
         Ok(Some(rows))
+    }
+
+    /// Replaces the entries that name their row by a number with ones that have its key.
+    async fn with_row_keys(&mut self, context: &Context, mut entries: Page) -> Result<Page> {
+        let indexes = self.path.rules.indexes.iter();
+        for index in indexes.filter(|index| index.options.numbers_rows) {
+            let storage = index.definition.storage.to_be_bytes();
+            let mut numbers = Vec::new();
+            for (_, number) in entries.extract_if(.., |(key, _)| key.starts_with(&storage)) {
+                if self
+                    .seen
+                    .insert(context, &[&storage, &number[..]].concat())?
+                {
+                    numbers.push(row_numbers::decode(&number)?);
+                }
+            }
+            if !numbers.is_empty() {
+                let found = row_numbers::find_rows(context, index, numbers, self.view);
+                entries.extend(Box::pin(found).await?);
+            }
+        }
+        Ok(entries)
     }
 
     async fn next_page(&mut self, context: &Context) -> Result<Option<Page>> {

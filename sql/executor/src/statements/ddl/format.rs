@@ -3,7 +3,9 @@
 use sql_types::{Result, Type};
 
 use super::Editor;
-use crate::foundation::layout::{self, FIFTH_FORMAT, FORMAT_VERSION, FOURTH_FORMAT, record};
+use crate::foundation::layout::{
+    self, FIFTH_FORMAT, FORMAT_VERSION, FOURTH_FORMAT, SEVENTH_FORMAT, record,
+};
 
 impl Editor {
     /// Marks the database as one that older releases cannot open.
@@ -31,6 +33,20 @@ impl Editor {
             Some(ty) => self.use_fifth_format(&format!("type {ty}")).await,
             None => Ok(()),
         }
+    }
+
+    /// Returns `false`, and changes nothing, until every node can read that format.
+    pub(super) async fn try_seventh_format(&self) -> Result<bool> {
+        let session = self.context.session();
+        Box::pin(session.instance.storage.check_feature_level()).await?;
+        if !session.database.store.is_level_6() {
+            return Ok(false);
+        }
+        self.transaction().put(
+            layout::catalog_key(record::FORMAT, SEVENTH_FORMAT - 1),
+            layout::encode_record(&SEVENTH_FORMAT)?,
+        )?;
+        Ok(true)
     }
 
     /// It needs the same feature level as the fourth.

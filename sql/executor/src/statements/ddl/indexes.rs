@@ -136,6 +136,24 @@ impl Editor {
         Ok(is_mixed && self.has_second_format().await?)
     }
 
+    /// Decides how the entries of an index that is about to be built are stored.
+    async fn for_new_entries(
+        &self,
+        table: &Table,
+        index: &Index,
+        options: IndexOptions,
+    ) -> Result<IndexOptions> {
+        let options = self.with_collations(table, index, options)?;
+        let bound = BoundIndex::new(&self.catalog(), table, index, options.clone())?;
+        let has_many_terms = bound.classes.iter().any(|class| class.has_many_terms());
+        Ok(IndexOptions {
+            numbers_rows: has_many_terms
+                && has_long_keys(table)
+                && self.try_seventh_format().await?,
+            ..options
+        })
+    }
+
     /// Storage parameters have no effect, so they are left out where they cannot be stored.
     pub(super) async fn recorded(
         &self,
@@ -216,7 +234,7 @@ impl Editor {
         let oid = table.oid;
         let added = index.oid;
         let is_exclusion = !options.exclusion.is_empty();
-        let options = self.with_collations(&table, &index, options)?;
+        let options = self.for_new_entries(&table, &index, options).await?;
         if options != IndexOptions::default() {
             self.set_index_options(oid, added, options.clone()).await?;
         }
@@ -362,4 +380,12 @@ fn is_default_class(method: &str, class: &str, ty: Type) -> bool {
         .iter()
         .any(|part| class.contains(part));
     names_default_class(class, ty) && !is_alternative && (method, class) != ("gist", "inet_ops")
+}
+
+/// Whether a posting list must repeat most of each row's key. Of a key that ends with an integer,
+/// it stores only the difference from the previous one.
+fn has_long_keys(table: &Table) -> bool {
+    let last_part = table.primary_key().and_then(|key| key.keys.last());
+    let last_column = last_part.and_then(IndexKey::column);
+    last_column.is_some_and(|position| !table.columns[position].ty.base().is_integer())
 }

@@ -10,6 +10,7 @@ use sql_types::internal::{Datum, Error, Result};
 use super::format_values;
 use crate::catalog::rules::{BoundIndex, IndexEntry, require_current_collations};
 use crate::evaluation::Context;
+use crate::evaluation::row_numbers::RowNumbers;
 use crate::foundation::layout;
 
 impl BoundIndex {
@@ -129,41 +130,48 @@ impl BoundIndex {
     }
 
     /// Replaces the entries of one version of a row with those of another. Returns how many the new
-    /// one has.
+    /// one has. `numbers` must be given if the index numbers its rows.
     pub(in crate::statements) fn write_terms(
         &self,
         context: &Context,
-        old: Option<&IndexEntry>,
-        new: Option<&IndexEntry>,
+        versions: [Option<&IndexEntry>; 2],
+        numbers: Option<&mut RowNumbers<'_>>,
     ) -> Result<usize> {
-        let [before, after] = [old, new].map(|entry| {
+        assert_eq!(numbers.is_some(), self.options.numbers_rows);
+        let letters = context.catalog().locale().letters();
+        let [before, after] = versions.map(|entry| {
             entry.map_or(Ok(BTreeSet::new()), |entry| {
-                self.terms(&entry.values, context.catalog().locale().letters())
+                self.terms(&entry.values, letters)
             })
         });
-        let before = before?;
-        let after = after?;
-        let has_moved = old.map(|old| &old.key) != new.map(|new| &new.key);
-        let [old, new] = [old, new].map(|entry| {
-            entry
-                .map(|entry| entry.key.slice(layout::PREFIX_BYTES..))
-                .unwrap_or_default()
+        let terms = [before?, after?];
+        let keys = [0, 1].map(|version| {
+            let entry = versions[version].filter(|_| !terms[version].is_empty())?;
+            Some(entry.key.slice(layout::PREFIX_BYTES..))
         });
-        for term in before
-            .iter()
-            .filter(|term| has_moved || !after.contains(*term))
-        {
-            context
-                .transaction()
-                .delete([term, &old[..]].concat().into())?;
+        // What the entries of each version end with.
+        let [old_name, new_name] = match numbers {
+            Some(numbers) => numbers.replace(keys)?,
+            None => keys,
+        };
+        let is_renamed = old_name != new_name;
+        let [before, after] = terms;
+        let transaction = context.transaction();
+        if let Some(name) = old_name {
+            for term in before
+                .iter()
+                .filter(|term| is_renamed || !after.contains(*term))
+            {
+                transaction.delete([term, &name[..]].concat().into())?;
+            }
         }
-        for term in after
-            .iter()
-            .filter(|term| has_moved || !before.contains(*term))
-        {
-            context
-                .transaction()
-                .put([term, &new[..]].concat().into(), new.clone())?;
+        if let Some(name) = new_name {
+            for term in after
+                .iter()
+                .filter(|term| is_renamed || !before.contains(*term))
+            {
+                transaction.put([term, &name[..]].concat().into(), name.clone())?;
+            }
         }
         Ok(after.len())
     }

@@ -28,6 +28,7 @@ use super::deferred::verify_written;
 use super::large_values::{Replaced, store_row};
 use crate::catalog::rules::{BoundIndex, ColumnDefault, IndexEntry, Rules};
 use crate::evaluation::Context;
+use crate::evaluation::row_numbers::RowNumbers;
 use crate::evaluation::statement_state::KeyChanges;
 use crate::foundation::layout::large::PLAIN_BYTES_MAX;
 use crate::foundation::{Row, layout, lock};
@@ -278,6 +279,36 @@ impl Writer {
             let stored = self.encode(change).await?;
             self.apply(change, stored)?;
         }
+        for (position, index) in self.rules.indexes.iter().enumerate() {
+            if index.has_terms() {
+                Box::pin(self.write_terms(changes, position, index)).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn write_terms(
+        &self,
+        changes: &[Change],
+        position: usize,
+        index: &BoundIndex,
+    ) -> Result<()> {
+        let replacements: Vec<_> = changes
+            .iter()
+            .filter(|change| change.replaces_entry(position, index))
+            .map(|change| change.entries(position))
+            .collect();
+        let mut numbers = None;
+        if index.options.numbers_rows {
+            let old_entries = replacements.iter().filter_map(|[old, _]| *old);
+            let old_rows = old_entries.map(|entry| entry.key.slice(layout::PREFIX_BYTES..));
+            let new_count = replacements.iter().filter(|[_, new]| new.is_some()).count();
+            let loading = RowNumbers::load(&self.context, index, old_rows.collect(), new_count);
+            numbers = Some(loading.await?);
+        }
+        for versions in replacements {
+            index.write_terms(&self.context, versions, numbers.as_mut())?;
+        }
         Ok(())
     }
 
@@ -317,13 +348,6 @@ impl Writer {
     ) -> Result<()> {
         let [old, new] = change.entries(position);
         let is_replaced = change.replaces_entry(position, index);
-        if index.has_terms() {
-            return if is_replaced {
-                index.write_terms(&self.context, old, new).map(drop)
-            } else {
-                Ok(())
-            };
-        }
         if let (Some(entry), Some(version), true) =
             (old, &change.old, is_replaced && !index.definition.primary)
         {
@@ -375,7 +399,9 @@ impl Writer {
         let rules = self.rules.clone();
         let has_moved = change.has_moved();
         for (position, index) in rules.indexes.iter().enumerate() {
-            self.apply_entry(change, position, index, &rules.table)?;
+            if !index.has_terms() {
+                self.apply_entry(change, position, index, &rules.table)?;
+            }
         }
         if let Some(old) = change.old.as_ref().filter(|_| has_moved) {
             self.store(&old.key, None)?;

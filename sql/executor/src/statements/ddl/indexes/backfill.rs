@@ -13,6 +13,7 @@ use sql_types::Result;
 use super::build::duplicate_error;
 use crate::catalog::rules::BoundIndex;
 use crate::evaluation::large_values::RowSource;
+use crate::evaluation::row_numbers::RowNumbers;
 use crate::evaluation::{Context, Scope};
 use crate::foundation::{Row, layout};
 
@@ -125,24 +126,32 @@ impl Backfill {
         let wanted = index.wanted_columns(table);
         let mut unique = Vec::<(Bytes, Row, Bytes)>::new();
         let mut written = 0;
-        for (locked, key) in transaction
+        let row_locks = transaction
             .lock_keys(&keys, LockMode::Share, LockWait::SkipLocked)
-            .await?
-            .into_iter()
-            .zip(keys)
-        {
+            .await?;
+        let mut numbers = None;
+        if index.options.numbers_rows {
+            let rows = keys.iter().map(|key| key.slice(layout::PREFIX_BYTES..));
+            numbers = Some(RowNumbers::load(context, index, rows.collect(), keys.len()).await?);
+        }
+        for (locked, key) in row_locks.into_iter().zip(keys) {
             if locked.skipped || written >= BATCH_ENTRIES {
                 self.skip(key.clone(), key, LockMode::Share);
                 continue;
             }
             let Some(value) = locked.value else { continue };
+            let suffix = &key[layout::PREFIX_BYTES..];
+            if numbers.as_ref().is_some_and(|numbers| numbers.has(suffix)) {
+                // A writer has added all its entries.
+                continue;
+            }
             let is_wanted = |position: usize| wanted[position];
             let row = context.read_row(table, (&key, &value), RowSource::Lock, &is_wanted);
             let Some(row) = row.await? else { continue };
             match index.entry(context, &row, &key)? {
                 Some(entry) if entry.unique => unique.push((key, row, entry.key)),
                 Some(entry) if index.has_terms() => {
-                    written += index.write_terms(context, None, Some(&entry))?
+                    written += index.write_terms(context, [None, Some(&entry)], numbers.as_mut())?
                 }
                 Some(entry) => transaction.put(entry.key, index.entry_value(table, &row, &key))?,
                 None => {}

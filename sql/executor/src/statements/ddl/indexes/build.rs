@@ -2,6 +2,7 @@
 //! temporary file, and given to the transaction together.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
+use std::ops::Range;
 
 use sql_planner::metadata::{Index, Oid, Table};
 use sql_planner::objects::IndexOptions;
@@ -9,8 +10,8 @@ use sql_storage::{Isolation, ScanOptions, SortedRows, View};
 use sql_types::internal::{Datum, Error, Result, sqlstate};
 
 use crate::catalog::rules::BoundIndex;
-use crate::evaluation::Context;
 use crate::evaluation::large_values::{RowSource, expansion_batches};
+use crate::evaluation::{Context, row_numbers};
 use crate::foundation::layout;
 use crate::statements::ddl::Editor;
 use crate::statements::dml;
@@ -25,6 +26,8 @@ struct Entries {
     /// them so.
     deferrable_keys: SortedRows,
     key: Vec<u8>,
+    /// For the rows of this batch, if the index numbers them.
+    numbers: Range<u64>,
 }
 
 impl Editor {
@@ -66,6 +69,9 @@ impl Editor {
         while let Some(page) = scan.next_packed_page().await? {
             context.check_interrupt()?;
             for batch in expansion_batches(&Vec::from_iter(page.rows())) {
+                if index.options.numbers_rows {
+                    entries.numbers = row_numbers::reserve(context, batch.len()).await?;
+                }
                 let expanded = context.expand_rows(table, batch, RowSource::LATEST, &is_wanted);
                 for (key, value) in expanded.await? {
                     layout::decode_columns(table, &value, &positions, &mut row)?;
@@ -184,13 +190,7 @@ impl Entries {
         if !index.includes(context, row)? {
             return Ok(());
         } else if index.has_terms() {
-            return index
-                .terms(
-                    &index.values(context, row)?,
-                    context.catalog().locale().letters(),
-                )?
-                .iter()
-                .try_for_each(|term| self.rows.push(&[term, suffix].concat(), suffix));
+            return self.add_terms(context, index, suffix, row);
         }
         self.key.clear();
         self.key
@@ -218,6 +218,29 @@ impl Entries {
                 .as_deref()
                 .unwrap_or(suffix),
         )
+    }
+
+    fn add_terms(
+        &mut self,
+        context: &Context,
+        index: &BoundIndex,
+        suffix: &[u8],
+        row: &[Datum],
+    ) -> Result<()> {
+        let letters = context.catalog().locale().letters();
+        let terms = index.terms(&index.values(context, row)?, letters)?;
+        let mut encoded_number = None;
+        if index.options.numbers_rows && !terms.is_empty() {
+            let number = self.numbers.next().expect("each row has a number");
+            for (key, value) in row_numbers::entries(index, suffix, number) {
+                self.rows.push(&key, &value)?;
+            }
+            encoded_number = Some(row_numbers::encode(number));
+        }
+        let name = encoded_number.as_deref().unwrap_or(suffix);
+        terms
+            .iter()
+            .try_for_each(|term| self.rows.push(&[term, name].concat(), name))
     }
 
     /// Returns the value of an entry that has a duplicate, if there is one.

@@ -159,7 +159,7 @@ impl Editor {
         Ok(IndexOptions {
             is_directed: self.needs_directions(&index.keys).await?,
             is_invalid: false,
-            ..self.with_collations(table, index, options)?
+            ..self.for_new_entries(table, index, options).await?
         })
     }
 
@@ -225,6 +225,7 @@ impl Editor {
                 is_directed: built.is_directed,
                 collations: built.collations,
                 collation_version: built.collation_version,
+                numbers_rows: built.numbers_rows,
                 is_invalid: false,
                 ..options
             },
