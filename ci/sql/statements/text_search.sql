@@ -37,3 +37,6 @@ ann: drop text search dictionary stems;
 select dictname, oid::regdictionary::text from pg_ts_dict where dictname in ('english_stem', 'french_stem', 'tamil_stem') order by 1;
 create text search configuration bare (copy = german); alter text search configuration bare alter mapping for word with unaccent, german_stem;
 drop extension unaccent; drop extension unaccent cascade; select 'bare'::regconfig;
+create domain saved_query as tsquery; create table saved (q tsquery default 'a & (b & c)' check (q <> 'a & b & c'), d saved_query default 'a | (b | c)');
+create view grouped as select q = 'a & (b & c)' as own, q = any ('{"a & (b & c)"}') as listed, d = 'a | (b | c)'::saved_query as typed from saved;
+insert into saved default values; table saved; table grouped; drop table saved cascade; drop domain saved_query;

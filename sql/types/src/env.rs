@@ -36,6 +36,12 @@ pub trait Env: Send + Sync {
         OutputStyle::default()
     }
 
+    /// Whether a printed value must read back as an equal one, unlike PostgreSQL's `tsquery`.
+    #[doc(hidden)]
+    fn prints_exactly(&self) -> bool {
+        false
+    }
+
     /// The letters of the database's locale.
     fn letters(&self) -> Letters {
         Letters::Ascii

@@ -122,6 +122,18 @@ impl Datum {
         out
     }
 
+    /// Text from which [`Datum::from_text`] gives an equal value, whatever the session's settings.
+    #[doc(hidden)]
+    pub fn to_exact_text(&self, ty: Type) -> String {
+        struct ExactEnv;
+        impl Env for ExactEnv {
+            fn prints_exactly(&self) -> bool {
+                true
+            }
+        }
+        self.to_text(ty, &ExactEnv)
+    }
+
     /// Appends the text format of a value of type `ty`.
     pub fn write_text(&self, ty: Type, env: &dyn Env, out: &mut String) {
         let ty = ty.base();
@@ -158,6 +170,7 @@ impl Datum {
             Datum::Numeric(number) => _ = write!(out, "{number}"),
             Datum::Text(text)
                 if ty == Type::TsQuery
+                    && !env.prints_exactly()
                     && let Ok(query) = Query::parse(text, None) =>
             {
                 _ = write!(out, "{query}")

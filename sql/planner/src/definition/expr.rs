@@ -4,9 +4,7 @@ use sql_syntax::ast::{
     self, AExprKind, BoolExprType, BoolTestType, CoercionForm, MinMaxOp, Node as Ast, NullTestType,
     SubLinkType, Value,
 };
-use sql_types::internal::{
-    Datum, DefaultEnv, NO_TYPMOD, Result, Type, number_literal, quote_ident,
-};
+use sql_types::internal::{Datum, NO_TYPMOD, Result, Type, number_literal, quote_ident};
 
 use super::{Name, Piece, Printer, quote_string};
 use crate::binder::notes::{Qualifier, Spelling, column_key, type_key};
@@ -265,7 +263,7 @@ impl Printer<'_> {
     }
 
     pub(super) fn datum(&mut self, value: Datum, ty: Type, typmod: i32) {
-        let text = value.to_text(ty, &DefaultEnv);
+        let text = value.to_exact_text(ty);
         let is_unsigned = text.starts_with(|first: char| first.is_ascii_digit());
         let (piece, needs_cast) = match value {
             Datum::Int(oid) if ty == Type::RegClass => (Piece::Class(oid as u32), false),

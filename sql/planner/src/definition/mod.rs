@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use serde::{Deserialize, Serialize};
 use sql_syntax::ast;
-use sql_types::internal::{DefaultEnv, Env, Error, Result, quote_ident};
+use sql_types::internal::{Env, Error, Result, quote_ident};
 
 #[doc(hidden)]
 pub use self::bounds::{Purpose, of_partition_bounds};
@@ -347,7 +347,7 @@ fn render(pieces: &[Piece], owner: &Table, style: &Style, is_for_binder: bool) -
                 ),
         ),
         Piece::Value(oid, Constant(value)) => crate::binder::type_by_oid(style.catalog, *oid)
-            .map(|ty| quote_string(&ty.restore(value).to_text(ty, &DefaultEnv))),
+            .map(|ty| quote_string(&ty.restore(value).to_exact_text(ty))),
         Piece::Owner => Some(quote_ident(&owner.name)),
         Piece::Own(_) if owner.name.is_empty() => Some("VALUE".to_owned()),
         Piece::Own(position) => name(&Name::Own(*position)).as_deref().map(quote_ident),
