@@ -33,7 +33,7 @@ pub(super) fn create(index: ast::IndexStmt) -> Result<Ddl> {
     reject(&[
         (
             index.unique && index.access_method != "btree",
-            "a unique index of this method",
+            "a unique index of another method than btree",
         ),
         (
             index

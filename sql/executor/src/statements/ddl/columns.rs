@@ -5,7 +5,7 @@ use sql_planner::binder::{Place, bind_scalar, bind_stored, bind_type, define_sca
 use sql_planner::metadata::{Column, ConstraintKind, Oid, Table};
 use sql_syntax::ast::Node;
 use sql_types::internal::Collation;
-use sql_types::internal::{Datum, Result, Type};
+use sql_types::internal::{Datum, Error, Result, Type, quote_ident, sqlstate};
 
 use super::constraints::require_comparable;
 use super::immutability::require_immutable;
@@ -375,7 +375,11 @@ impl Editor {
             Some(&table),
             Some((ty, typmod)),
             &*self.context,
-        )?;
+        )
+        .map_err(|cause| match using {
+            None if cause.code == sqlstate::DATATYPE_MISMATCH => needs_using_clause(&old.name, ty),
+            _ => cause,
+        })?;
         if old.identity.is_some() {
             self.alter_identity(oid, position, &[SequenceOption::Type(ty)])
                 .await?;
@@ -490,4 +494,13 @@ pub(super) fn generated_from(catalog: &Catalog, table: &Table, input: usize) -> 
         }
     }
     Ok(found)
+}
+
+fn needs_using_clause(column: &str, ty: Type) -> Error {
+    let error = error!(
+        DATATYPE_MISMATCH,
+        "column \"{column}\" cannot be converted to type {ty} without a cast"
+    );
+    let column = quote_ident(column);
+    error.with_hint(format!("Add USING {column}::{ty}."))
 }

@@ -355,10 +355,11 @@ impl Editor {
         if method == "btree" {
             let unknown = class.filter(|class| !names_default_class(class, ty));
             return unknown.map_or(Ok(()), |class| {
-                Err(error!(
+                let error = error!(
                     FEATURE_NOT_SUPPORTED,
-                    "operator class {class} for type {ty} is not supported"
-                ))
+                    "operator class {class} for type {ty} is not supported in a B-tree"
+                );
+                Err(error.with_hint("For another method, add a clause such as USING gin."))
             });
         }
         match OperatorClass::resolve(method, class, ty)?
