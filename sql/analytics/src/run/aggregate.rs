@@ -46,14 +46,10 @@ impl State {
         Ok(self.budget.charge_bytes(growth)?)
     }
 
-    fn distinct_calls(&mut self) -> impl Iterator<Item = &mut DistinctCall> {
-        let calls = self.accumulators.iter_mut();
-        calls.filter_map(|call| call.as_distinct())
-    }
-
     async fn spill_calls(&mut self, is_due: fn(&DistinctCall) -> bool) -> Result<()> {
         for call in &mut self.accumulators {
             if let Some(call) = call.as_distinct().filter(|call| is_due(call)) {
+                // The call's sort charges the rows again as it takes them.
                 let others = self.budget.bytes().saturating_sub(call.size());
                 self.budget.resize(others);
                 call.spill().await?;
@@ -64,8 +60,8 @@ impl State {
 
     async fn merge_spilled_calls(&mut self) -> Result<()> {
         self.spill_calls(DistinctCall::has_spilled).await?;
-        for call in self.distinct_calls() {
-            if call.has_spilled() {
+        for call in &mut self.accumulators {
+            if let Some(call) = call.as_distinct().filter(|call| call.has_spilled()) {
                 call.merge_spilled().await?;
             }
         }
