@@ -7,6 +7,9 @@
 //!
 //! Compression and spilling replace records with smaller ones, which leaves gaps that no new record
 //! fills. A shard that does either also starts a cheap *drain* whenever its gaps have grown.
+//!
+//! A large SQL commit replaces the leaves of a store faster than a cycle compacts them. When memory
+//! is about to run out, the writes to such a shard therefore wait until the waste has been freed.
 
 use super::allocator;
 use config::settings::DefragSettings;
@@ -28,6 +31,9 @@ const PAUSE_NS_MAX: u64 = 50_000_000;
 /// share, whatever the thresholds.
 const URGENT_WASTE_DIVISOR: u64 = 50;
 const URGENT_CPU_PERCENT: u64 = 90;
+
+/// Stores of at least this fraction of a shard can cause waste faster than a cycle removes it.
+const LARGE_STORES_DIVISOR: usize = 8;
 
 /// New gaps of this fraction of a shard, and at least this size, start a drain.
 const DRAIN_GAP_DIVISOR: usize = 32;
@@ -92,6 +98,8 @@ pub(crate) struct Defragmenter {
     moves_before: u64,
     /// The gaps that draining cannot close.
     gap_bytes_min: usize,
+    /// See [`Defragmenter::delays_writes`].
+    delays_writes: bool,
     requests_seen: u64,
     total_ns: u64,
 }
@@ -118,11 +126,16 @@ impl Defragmenter {
     ) {
         let waste_bytes = signals.waste_bytes.load(Relaxed);
         let requests = signals.requests.load(Relaxed);
-        if let Some((_, before)) = self
-            .settling
-            .take_if(|(ended, _)| now.since(*ended) >= SETTLE_NS)
-            && before.abs_diff(waste_bytes) <= before / PROGRESS_DIVISOR
-        {
+        let stores = shard.stores();
+        let has_large_stores = stores.resident_bytes() > shard.used_bytes() / LARGE_STORES_DIVISOR;
+        // No cycle frees the old leaves that a snapshot holds, but they must not become the
+        // baseline either. A cycle that made no difference is judged once the snapshot has ended.
+        let awaits_snapshot = has_large_stores && stores.has_snapshots();
+        let is_unchanged = |before: u64| before.abs_diff(waste_bytes) <= before / PROGRESS_DIVISOR;
+        let settled = self.settling.take_if(|(ended, before)| {
+            now.since(*ended) >= SETTLE_NS && !(awaits_snapshot && is_unchanged(*before))
+        });
+        if settled.is_some_and(|(_, before)| is_unchanged(before)) {
             // Deletions during the cycle may have replaced the waste that it removed.
             self.baseline_bytes = waste_bytes;
             self.baseline_used_bytes = used_bytes.max(self.used_bytes_before);
@@ -138,6 +151,7 @@ impl Defragmenter {
         let is_urgent = settings.is_enabled
             && signals.is_urgent.load(Relaxed)
             && excess_bytes > used_bytes / URGENT_WASTE_DIVISOR;
+        self.delays_writes = is_urgent && has_large_stores;
         let cpu_percent_max = if is_urgent {
             settings.cpu_percent_max.max(URGENT_CPU_PERCENT)
         } else {
@@ -201,6 +215,13 @@ impl Defragmenter {
             });
             self.moves_before = shard.defrag_counts().hits;
         }
+    }
+
+    /// Whether writes should wait, because memory is about to run out and a cycle or the end of a
+    /// snapshot will free some. It ends at the latest when a cycle has made no difference.
+    #[inline]
+    pub(crate) fn delays_writes(&self) -> bool {
+        self.delays_writes
     }
 
     /// When the next step should run.
@@ -305,6 +326,7 @@ fn cpu_percent(settings: &DefragSettings, waste_bytes: u64, used_bytes: u64) -> 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use shards::stores::StoreId;
     use shards::{KeySeed, ShardConfig};
 
     #[test]
@@ -340,6 +362,50 @@ mod tests {
             }
             assert_eq!(defrag.due().is_some(), runs_again, "{used_mib:?}");
         }
+    }
+
+    #[test]
+    fn writes_to_large_stores_wait_only_while_urgent_waste_can_still_be_freed() {
+        let mut shard = Shard::new(ShardConfig {
+            key_seed: KeySeed::new(1),
+            chance_seed: 1,
+            db_count: 1,
+        });
+        let mut defrag = Defragmenter::default();
+        let signals = DefragSignals::default();
+        let mut now = MonotonicNs(0);
+        // Each call also completes a cycle that changes nothing.
+        let mut delays_writes = |shard: &mut Shard, waste_mib: u64, is_urgent| {
+            now.0 += SETTLE_NS;
+            signals.publish_sample(waste_mib << 20, is_urgent);
+            defrag.plan(shard, &DefragSettings::default(), &signals, 400 << 20, now);
+            shard.defrag_abort();
+            defrag.finish(now);
+            defrag.delays_writes()
+        };
+        assert!(!delays_writes(&mut shard, 100, true), "it has no stores");
+
+        shard.change_stores(|stores| {
+            let id = StoreId {
+                db: 0,
+                name: Default::default(),
+            };
+            let mut editor = stores.open(&id);
+            for key in 0..1000_u32 {
+                editor.push(&key.to_be_bytes(), &[0; 4000]);
+            }
+            stores.close(&id, editor, 0, &mut Vec::new());
+        });
+        assert!(!delays_writes(&mut shard, 150, false));
+        assert!(delays_writes(&mut shard, 200, true));
+        assert!(!delays_writes(&mut shard, 200, true), "the waste stays");
+
+        let snapshot = shard.stores().snapshot(|_| true);
+        for _ in 0..3 {
+            assert!(delays_writes(&mut shard, 250, true));
+        }
+        drop(snapshot);
+        assert!(!delays_writes(&mut shard, 250, true));
     }
 
     #[test]

@@ -86,6 +86,8 @@ pub struct Context<'a, K> {
     pub overhead_bytes: usize,
     /// The part of it that the WAL has yet to write.
     pub wal_backlog_bytes: usize,
+    /// Whether writes must wait for memory that the limit does not count, as for defragmentation.
+    pub delays_writes: bool,
     /// Whether any work holds or awaits a key lock.
     pub has_waiters: bool,
     pub now: Now,
@@ -370,7 +372,9 @@ impl Spiller {
         // If no core can spill now, a write would wait for nothing. It must evict or fail instead.
         let may_wait =
             self.accounts.spillers().next().is_some() && !spill_bug(SpillBug::WritesOutrunSpilling);
-        let wait_above_bytes = if may_wait {
+        let wait_above_bytes = if cx.delays_writes {
+            0
+        } else if may_wait {
             shard_bytes_at(cx.limit_bytes)
         } else {
             usize::MAX

@@ -39,6 +39,7 @@ use crate::mesh::channels::Channel;
 use crate::mesh::message::CoreMessage;
 use crate::runtime::core::Core;
 use crate::runtime::fatal::ColdDataError;
+use crate::runtime::features::memory::Reclaim;
 use netio::{FileDone, FileFailure, Kernel};
 use persistence::spill::DamageResponse;
 use persistence::spill::policy::{Context, Spiller};
@@ -66,6 +67,9 @@ impl<K: Kernel> Core<K> {
     /// Returns whether the core must measure its overhead again.
     #[inline]
     fn run_spiller(&mut self) -> bool {
+        // Writes must not wait for a cycle that cannot run, because it may be waiting for them.
+        let delays_writes =
+            self.memory.defrag.delays_writes() && self.may_reclaim_memory(Reclaim::Defragment);
         let Some(spiller) = &mut self.spiller else {
             return false;
         };
@@ -83,6 +87,7 @@ impl<K: Kernel> Core<K> {
             limit_bytes,
             overhead_bytes: self.memory.storage_bytes,
             wal_backlog_bytes: self.wal.backlog_bytes(&executor.journal),
+            delays_writes,
             has_waiters: !executor.holds.is_empty(),
             now: self.now,
         });
