@@ -6,6 +6,10 @@ Each million rows take about 2 GB of disk space in TMPDIR.
 
 import argparse
 import hashlib
+import os
+import subprocess
+import sys
+import tempfile
 import threading
 import time
 from collections.abc import Callable
@@ -50,6 +54,16 @@ def measure(pids: list[int], work: Callable[[], object]) -> list[float]:
     return [time.monotonic() - start, *(status_bytes(pid, "VmHWM") / MIB for pid in pids), file_bytes[0] / MIB]
 
 
+def report_less_memory(mib: int) -> None:
+    """Makes this process and its children see a machine with that much memory. Nothing enforces it."""
+    if "--in-namespace" not in sys.argv:
+        os.execvp("unshare", ["unshare", "--mount", sys.executable, *sys.argv, "--in-namespace"])
+    with tempfile.NamedTemporaryFile("w", encoding="ascii") as meminfo:
+        meminfo.write(f"MemTotal: {mib << 10} kB\nMemAvailable: {mib << 10} kB\n")
+        meminfo.flush()
+        subprocess.run(["mount", "--bind", meminfo.name, "/proc/meminfo"], check=True)
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--rows", type=int, default=20_000_000)
@@ -57,7 +71,11 @@ def main() -> None:
     parser.add_argument("--disk-limit", default="40gb")
     parser.add_argument("--sql-query-memory-mb", help="by default, that of the server")
     parser.add_argument("--sql-mib-max", type=int, help="fail if a statement that writes takes the SQL process above this")
+    parser.add_argument("--available-mib", type=int, help="tell the engine that it has this much, and fail if it takes more; needs root")
+    parser.add_argument("--in-namespace", action="store_true", help=argparse.SUPPRESS)
     options = parser.parse_args()
+    if options.available_mib:
+        report_less_memory(options.available_mib)
     rows = options.rows
     flags = ["--maxmemory", options.maxmemory, "--disk-limit", options.disk_limit]
     flags += ["--sql-query-memory-mb", options.sql_query_memory_mb] if options.sql_query_memory_mb else []
@@ -83,6 +101,8 @@ def main() -> None:
             print(f"| `{name}` | {' | '.join(f'{figure:,.0f}' for figure in figures)} |", flush=True)
             if options.sql_mib_max and not name.startswith("SELECT"):
                 assert figures[1] <= options.sql_mib_max, f"{name} took {figures[1]:.0f} MiB"
+            if options.available_mib:
+                assert figures[2] <= options.available_mib, f"{name} took {figures[2]:.0f} MiB in the engine"
 
         report("COPY t FROM STDIN", lambda: restore(connection, rows))
         for sql, expected in statements:

@@ -197,7 +197,10 @@ def sql(server: Job) -> list[Job]:
     ]
     bulk_flags = "--rows 1000000 --maxmemory 128mb --disk-limit 4gb --sql-query-memory-mb 64 --sql-mib-max 200"
     bulk = Job("sql/bulk", f"python3 ci/perf/sql_bulk.py {bulk_flags}", suites.sql_needs(server))
-    return [*suites.scripts("sql", suites.sql_needs(server)), *in_locale, bulk, applications, servers]
+    # The default maxmemory is 80% of a container's.
+    container_flags = "--rows 2500000 --maxmemory 512mb --disk-limit 10gb --available-mib 640"
+    in_container = Job("sql/bulk_in_container", f"python3 ci/perf/sql_bulk.py {container_flags}", suites.sql_needs(server))
+    return [*suites.scripts("sql", suites.sql_needs(server)), *in_locale, bulk, in_container, applications, servers]
 
 
 def distributed_sql(server: Job) -> list[Job]:
