@@ -10,7 +10,7 @@ metadata:
   labels:
     app.kubernetes.io/name: corewheel
     app.kubernetes.io/instance: "corewheel"
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.4.0"
 spec:
   maxUnavailable: 1
   selector:
@@ -25,7 +25,7 @@ metadata:
   labels:
     app.kubernetes.io/name: corewheel
     app.kubernetes.io/instance: "corewheel"
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.4.0"
 spec:
   podSelector:
     matchLabels:
@@ -47,7 +47,7 @@ metadata:
   labels:
     app.kubernetes.io/name: corewheel
     app.kubernetes.io/instance: "corewheel"
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.4.0"
 spec:
   type: ClusterIP
   selector:
@@ -63,7 +63,7 @@ metadata:
   labels:
     app.kubernetes.io/name: corewheel
     app.kubernetes.io/instance: "corewheel"
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/component: nodes
 spec:
   clusterIP: None
@@ -83,7 +83,7 @@ metadata:
   labels:
     app.kubernetes.io/name: corewheel
     app.kubernetes.io/instance: "corewheel"
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.4.0"
 spec:
   serviceName: corewheel-nodes
   replicas: 1
@@ -96,7 +96,7 @@ spec:
       labels:
         app.kubernetes.io/name: corewheel
         app.kubernetes.io/instance: "corewheel"
-        app.kubernetes.io/version: "0.2.0"
+        app.kubernetes.io/version: "0.4.0"
       annotations:
         prometheus.io/scrape: "true"
         prometheus.io/port: "8379"
@@ -115,7 +115,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: corewheel
-          image: "corewheel:0.2.0"
+          image: "corewheel:0.4.0"
           imagePullPolicy: IfNotPresent
           args: [server]
           env:

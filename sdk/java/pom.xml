@@ -2,7 +2,7 @@
   <modelVersion>4.0.0</modelVersion>
   <groupId>io.corewheel</groupId>
   <artifactId>corewheel</artifactId>
-  <version>0.2.0</version>
+  <version>0.4.0</version>
   <name>Corewheel</name>
   <description>Versioned keys, locks, state machines and jobs on Corewheel</description>
   <url>https://github.com/corewheel/corewheel</url>

@@ -2,8 +2,8 @@ apiVersion: v2
 name: corewheel
 description: Thread-per-core data engine that any Redis client can use
 type: application
-version: 0.2.0
-appVersion: "0.2.0"
+version: 0.4.0
+appVersion: "0.4.0"
 home: https://github.com/corewheel/corewheel
 sources: [https://github.com/corewheel/corewheel]
 kubeVersion: ">=1.25.0-0"

@@ -4,7 +4,7 @@ metadata:
   name: db
 spec:
   image: corewheel
-  version: 0.2.0
+  version: 0.4.0
   groups: 1
   replicas: 3
   ports: {sql: 5433}

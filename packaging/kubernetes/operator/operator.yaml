@@ -42,7 +42,7 @@ spec:
       securityContext: {runAsNonRoot: true, runAsUser: 999, seccompProfile: {type: RuntimeDefault}}
       containers:
         - name: operator
-          image: corewheel:0.2.0
+          image: corewheel:0.4.0
           command: [corewheel-operator]
           resources:
             requests: {cpu: 50m, memory: 64Mi}
