@@ -1,4 +1,4 @@
-# Runs one command in the environment that the CI scripts need: Debian 12, root, Rust and micromamba.
+# Runs one command in the environment that the CI scripts need: Debian 12, root, Rust, Node.js and micromamba.
 name: Debian job
 
 on:
@@ -51,7 +51,6 @@ jobs:
           # `ci/full upgrade` builds the last release from the history.
           fetch-depth: 0
           persist-credentials: false
-      # Debian 12 has Node.js 18, which is too old for the TypeScript SDK.
       - uses: actions/setup-node@v6
         with:
           node-version: 26

@@ -43,9 +43,14 @@ pip_install() {
     "$TOOLS/$1/bin/pip" install --quiet "${@:2}"
 }
 
+# Node.js is a prerequisite, like Rust: Debian's package is too old.
+require_node() {
+    node --eval 'process.exit(parseInt(process.versions.node) >= 26 ? 0 : 1)' || die "Node.js 26 or later is required"
+}
+
 # npm_install DIRECTORY: installs a package's development tools.
 npm_install() {
-    command -v npm >/dev/null || apt_install nodejs npm
+    require_node
     # The lock lets concurrent sections share a package.
     (cd "$1" && flock package.json npm install --no-audit --no-fund --no-package-lock)
 }

@@ -24,7 +24,7 @@ def python(name: str, *requirements: str) -> Job:
     return tool(f"python-{name}", f"pip_install {name} {' '.join(requirements)}", provides=on_path(name))
 
 
-NODE = tool("node", "command -v npm || apt_install nodejs npm")
+NODE = tool("node", "require_node")
 PEERS = tool("peers", "install_peers", provides="use_peers")
 LIBCLANG = tool("libclang", "apt_install libclang-dev")
 HAPROXY = tool("haproxy", "apt_install haproxy")
