@@ -19,7 +19,7 @@ on:
       runner:
         description: The runner's label, which decides the architecture.
         type: string
-        default: ubuntu-24.04
+        default: ubuntu-26.04
       docker:
         description: Whether the command needs the runner's Docker engine.
         type: boolean
@@ -46,16 +46,16 @@ jobs:
       volumes:
         - /dev:/dev
     steps:
-      - uses: actions/checkout@v6
+      - uses: actions/checkout@v7
         with:
           # `ci/full upgrade` builds the last release from the history.
           fetch-depth: 0
           persist-credentials: false
-      - uses: actions/setup-node@v6
+      - uses: actions/setup-node@v7
         with:
           node-version: 26
           package-manager-cache: false
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
           generate-run-shell: false
@@ -75,7 +75,7 @@ jobs:
         env:
           JOB_COMMAND: ${{ inputs.command }}
         run: bash -euo pipefail -c "$JOB_COMMAND"
-      - uses: actions/upload-artifact@v6
+      - uses: actions/upload-artifact@v7
         if: ${{ !cancelled() }}
         with:
           name: ${{ inputs.name }}

@@ -19,10 +19,10 @@ defaults:
 
 jobs:
   version:
-    runs-on: ubuntu-24.04
+    runs-on: ubuntu-26.04
     timeout-minutes: 10
     steps:
-      - uses: actions/checkout@v6
+      - uses: actions/checkout@v7
         with: {persist-credentials: false}
       - run: python3 ci/package/version.py
       - if: github.event_name == 'push'
@@ -40,8 +40,8 @@ jobs:
     strategy:
       matrix:
         include:
-          - {machine: x86_64, runner: ubuntu-24.04}
-          - {machine: aarch64, runner: ubuntu-24.04-arm}
+          - {machine: x86_64, runner: ubuntu-26.04}
+          - {machine: aarch64, runner: ubuntu-26.04-arm}
     uses: ./.github/workflows/debian.yml
     with:
       name: part-native-${{ matrix.machine }}
@@ -58,19 +58,19 @@ jobs:
     strategy:
       matrix:
         include:
-          - {machine: x86_64, runner: ubuntu-24.04}
-          - {machine: aarch64, runner: ubuntu-24.04-arm}
+          - {machine: x86_64, runner: ubuntu-26.04}
+          - {machine: aarch64, runner: ubuntu-26.04-arm}
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 30
     steps:
-      - uses: actions/checkout@v6
+      - uses: actions/checkout@v7
         with: {persist-credentials: false}
-      - uses: actions/download-artifact@v7
+      - uses: actions/download-artifact@v8
         with:
           name: part-native-${{ matrix.machine }}
           path: target/release-files
       - run: bash ci/package/docker target/release-files
-      - uses: actions/upload-artifact@v6
+      - uses: actions/upload-artifact@v7
         with:
           name: part-image-${{ matrix.machine }}
           path: target/release-image
@@ -86,17 +86,17 @@ jobs:
 
   assemble:
     needs: [checks, native, image, portable]
-    runs-on: ubuntu-24.04
+    runs-on: ubuntu-26.04
     timeout-minutes: 30
     steps:
-      - uses: actions/checkout@v6
+      - uses: actions/checkout@v7
         with: {persist-credentials: false}
-      - uses: actions/download-artifact@v7
+      - uses: actions/download-artifact@v8
         with:
           pattern: part-*
           path: target/parts
       - run: PYTHONPATH=ci python3 ci/package/contents.py target/release-all target/parts/*
-      - uses: actions/upload-artifact@v6
+      - uses: actions/upload-artifact@v7
         with:
           name: release
           path: target/release-all
@@ -106,17 +106,17 @@ jobs:
   ghcr:
     if: github.event_name == 'push'
     needs: assemble
-    runs-on: ubuntu-24.04
+    runs-on: ubuntu-26.04
     timeout-minutes: 30
     environment: release
     permissions:
       contents: read
       packages: write
     steps:
-      - uses: actions/checkout@v6
+      - uses: actions/checkout@v7
         with: {persist-credentials: false}
       - uses: ./.github/actions/release-files
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with: {init-shell: none, generate-run-shell: false}
       - run: |
           source ci/package/common.sh
@@ -131,14 +131,14 @@ jobs:
   pypi:
     if: github.event_name == 'push'
     needs: assemble
-    runs-on: ubuntu-24.04
+    runs-on: ubuntu-26.04
     timeout-minutes: 30
     environment: release
     permissions:
       contents: read
       id-token: write
     steps:
-      - uses: actions/checkout@v6
+      - uses: actions/checkout@v7
         with: {persist-credentials: false}
       - uses: ./.github/actions/release-files
       - run: |
@@ -149,25 +149,25 @@ jobs:
   npm:
     if: github.event_name == 'push'
     needs: assemble
-    runs-on: ubuntu-24.04
+    runs-on: ubuntu-26.04
     timeout-minutes: 30
     environment: release
     permissions:
       contents: read
       id-token: write
     steps:
-      - uses: actions/checkout@v6
+      - uses: actions/checkout@v7
         with: {persist-credentials: false}
       - uses: ./.github/actions/release-files
       # Trusted publishing needs npm 11.5.1.
-      - uses: actions/setup-node@v6
+      - uses: actions/setup-node@v7
         with: {node-version: 26, registry-url: "https://registry.npmjs.org", package-manager-cache: false}
       - run: python3 -m package.publish "$RELEASE" npm --registry-url https://registry.npmjs.org
 
   crate:
     if: github.event_name == 'push'
     needs: assemble
-    runs-on: ubuntu-24.04
+    runs-on: ubuntu-26.04
     # As in debian.yml, because only the Cargo that built the crate is sure to reproduce it.
     container: rust:1.100-bookworm
     timeout-minutes: 30
@@ -176,7 +176,7 @@ jobs:
       contents: read
       id-token: write
     steps:
-      - uses: actions/checkout@v6
+      - uses: actions/checkout@v7
         with: {persist-credentials: false}
       - uses: ./.github/actions/release-files
       - id: auth
@@ -188,13 +188,13 @@ jobs:
   maven:
     if: github.event_name == 'push'
     needs: assemble
-    runs-on: ubuntu-24.04
+    runs-on: ubuntu-26.04
     timeout-minutes: 150
     environment: release
     permissions:
       contents: read
     steps:
-      - uses: actions/checkout@v6
+      - uses: actions/checkout@v7
         with: {persist-credentials: false}
       - uses: ./.github/actions/release-files
       - run: >-
@@ -208,17 +208,17 @@ jobs:
 
   latest:
     needs: [ghcr, pypi, npm, crate, maven]
-    runs-on: ubuntu-24.04
+    runs-on: ubuntu-26.04
     timeout-minutes: 30
     environment: release
     permissions:
       contents: read
       packages: write
     steps:
-      - uses: actions/checkout@v6
+      - uses: actions/checkout@v7
         with: {persist-credentials: false}
       - uses: ./.github/actions/release-files
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with: {init-shell: none, generate-run-shell: false}
       - run: |
           source ci/package/common.sh
@@ -231,13 +231,13 @@ jobs:
   # The release page appears last, so it exists only for a complete release.
   github:
     needs: latest
-    runs-on: ubuntu-24.04
+    runs-on: ubuntu-26.04
     timeout-minutes: 30
     environment: release
     permissions:
       contents: write
     steps:
-      - uses: actions/checkout@v6
+      - uses: actions/checkout@v7
         with: {persist-credentials: false}
       - uses: ./.github/actions/release-files
       - run: |

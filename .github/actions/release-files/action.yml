@@ -4,7 +4,7 @@ description: Downloads the assembled release, and defines RELEASE and PYTHONPATH
 runs:
   using: composite
   steps:
-    - uses: actions/download-artifact@v7
+    - uses: actions/download-artifact@v8
       with:
         name: release
         path: target/release-all
