@@ -11,7 +11,7 @@ CONDA_LOCK=/run/lock/corewheel-conda
 export PIP_COMPILE=0
 # The scripts import the test harness, ci/judge.
 export PYTHONPATH=$PWD/ci
-export REDIS_PY=${REDIS_PY:-redis==8.2.1}
+export REDIS_PY=redis==8.2.1
 
 die() {
     echo "error: $*" >&2
@@ -58,7 +58,7 @@ npm_install() {
 # Go compiles its standard library on first use, which is quicker without optimization.
 install_go_and_java() {
     command -v javac >/dev/null || apt_install default-jdk-headless
-    conda_install go-nocgo 1.24.13
+    conda_install go-nocgo 1.26.3
     export PATH=$TOOLS/go-nocgo/bin:$PATH CGO_ENABLED=0 GOTOOLCHAIN=local GOFLAGS=-gcflags=all=-N
 }
 

@@ -27,7 +27,7 @@ def rust() -> list[Job]:
 
 
 def scripts() -> list[Job]:
-    python = tools.python("lint", "ruff==0.17.8", "mypy==2.5.0", '"$REDIS_PY"', "-r ci/sql/requirements.txt")
+    python = tools.python("lint", "ruff==0.17.9", "mypy==2.5.0", '"$REDIS_PY"', "-r ci/sql/requirements.txt")
     shellcheck = tools.tool("shellcheck", "apt_install shellcheck")
     return [
         lint("scripts/shellcheck", f"{SHELL_FILES} | xargs shellcheck -x", shellcheck),
