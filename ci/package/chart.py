@@ -19,7 +19,7 @@ ROOT = os.path.normpath(os.path.join(os.path.dirname(os.path.abspath(__file__)),
 CHART = os.path.join(ROOT, "packaging", "kubernetes", "chart")
 ALERTS = os.path.join(ROOT, "packaging", "observe", "alerts.yaml")
 PLAIN = os.path.join(ROOT, "packaging", "kubernetes", "corewheel.yaml")
-WANTED = ["helm-python-sdk==0.2.2", "kubernetes-validate==1.37.0", "PyYAML==6.0.3"]
+WANTED = ["helm-python-sdk==0.2.2", "kubernetes-validate==1.37.0", "PyYAML==6.0.5"]
 # The oldest that Chart.yaml names, and one of today.
 VERSIONS = ("1.25", "1.34")
 

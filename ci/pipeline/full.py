@@ -174,8 +174,8 @@ def services(server: Job) -> list[Job]:
 def search(server: Job) -> list[Job]:
     python = tools.python(
         "search",
-        '"$REDIS_PY" redisvl==0.30.0 redis-om==1.2.0 pytest==8.3.4 pytest-asyncio==0.23.8',
-        "langchain-redis==0.2.6 langgraph==1.3.6 langgraph-checkpoint-redis==0.5.2",
+        '"$REDIS_PY" redisvl==0.30.0 redis-om==1.2.0 pytest==9.2.0 pytest-asyncio==1.5.0',
+        "langchain-redis==0.2.6 langgraph==1.3.7 langgraph-checkpoint-redis==0.5.2",
     )
     # LlamaIndex needs older releases of RedisVL and redis-py.
     llamaindex = tools.python("llamaindex", "llama-index-vector-stores-redis==0.9.0 llama-index-core==0.14.26")
@@ -233,7 +233,7 @@ def deployment(server: Job) -> list[Job]:
     azurite = tools.tool(
         "azurite",
         'npm install --silent --no-audit --no-fund --prefix "$TOOLS/azurite" azurite@3.38.0',
-        needs=(tools.NODE, tools.python("clouds", "azure-storage-blob==12.26.0")),
+        needs=(tools.NODE, tools.python("clouds", "azure-storage-blob==12.32.1")),
         provides='PATH="$TOOLS/azurite/node_modules/.bin:$PATH"',
     )
     operator = builds.program("corewheel-operator", builds.development_build("operator"))
