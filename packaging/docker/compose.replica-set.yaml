@@ -45,7 +45,7 @@ services:
     ports: ["127.0.0.1:8381:8379"]
     volumes: ["data3:/data"]
   leader:
-    image: haproxy:3.2-alpine
+    image: haproxy:3.4-alpine
     ports:
       - "127.0.0.1:6379:6379"
       - "127.0.0.1:${SQL_PORT:-5433}:5433"

@@ -33,7 +33,7 @@ replicaSet:
   clusterDomain: cluster.local
   # HAProxy routes the main Service to the leader.
   proxy:
-    image: haproxy:3.2-alpine
+    image: haproxy:3.4-alpine
     replicas: 2
     resources:
       requests: {cpu: 100m, memory: 128Mi}
