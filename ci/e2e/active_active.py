@@ -360,7 +360,7 @@ class ActiveActive(unittest.TestCase):
         self.link(eu, us)
         converge(eu, us)
         self.assertEqual(status(eu)[0]["strategy"], "values")
-        self.assertIn("feature level 6", self.tool(eu, "link", us.live()[0].peer_address, "--strategy", "elements", code=1).stderr)
+        self.assertIn("unlink all regions first", self.tool(eu, "link", us.live()[0].peer_address, "--strategy", "elements", code=1).stderr)
         self.assertEqual(us.call("MGET", "key:1", "key:2", "key:3", "hits:a"), [None, b"wins", b"old", b"1111"])
         entries = eu.call("SINK", "READ", "archive", (root / "cursor").read_bytes())[-1]
         self.assertEqual(sorted(entries), [[b"key:1"], [b"key:2", b"string", 0, 0, b"wins"]])

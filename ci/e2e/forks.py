@@ -140,7 +140,7 @@ class Forks(unittest.TestCase):
         lead(group, node)
         self.assertIsInstance(node.call("SINK", "READ", "sink", ""), list)
 
-    def test_nothing_is_lost_below_level_6(self) -> None:
+    def test_a_forced_recovery_of_released_data_keeps_its_history(self) -> None:
         subprocess.run(["tar", "-C", self.root, "-xf", FIXTURES / "released/9c5a79c/services.tar.xz"], check=True)
         group = ReplicaSet(COREWHEEL, 1, flags=["--log-compression", "none"])
         [first] = group.nodes
@@ -149,30 +149,22 @@ class Forks(unittest.TestCase):
         history = group.call("SM.HISTORY", "snapshot1")
         group.call("SINK", "CREATE", "sink", "unread")
         cursor = group.call("SINK", "READ", "sink", "")[0]
-        group.call("SET", "unread", "value")
-        self.assertRaisesRegex(Refused, "UPGRADE a sink has yet to read", group.call, "FLUSHDB")
-        for _ in range(2):
-            cursor = group.call("SINK", "READ", "sink", cursor)[0]
-        group.call("FLUSHDB")
 
         second = group.add()
         group.wait_healthy()
         second.wipe()
         recover = ("cluster", "force-recover", "-p", first.port)
         wait_for("the loss of the majority", lambda: first.call("REPLICASET", "FORCE-RECOVER"))
-        self.assertIn("that discards the history", tool(*recover, "--raise-counters", status=1))
-        self.assertIn("job IDs repeat", tool(*recover, "--confirm", first.status()["id"]))
+        self.assertIn("job IDs repeat", tool(*recover, "--keep-counters", status=1))
+        self.assertIn("continue above any issued before", tool(*recover, "--confirm", first.status()["id"]))
         wait_for("the new replica set", lambda: len(first.status()["members"]) == 1)
         self.assertEqual(group.call("SM.HISTORY", "snapshot1"), history)
-        self.assertRaisesRegex(Refused, "UPGRADE", group.call, "REGION", "RESUME", "NOTHING-LOST")
 
         second.start()
         group.wait_healthy()
         wait_for("the fork to spread", lambda: '"forked_ms":0' not in (second.dir / TIMELINE).read_text())
         lead(group, second)
         self.assertRaisesRegex(Refused, "SUSPENDED", second.call, "SINK", "READ", "sink", cursor)
-        self.assertFalse(has_logged(first, b"setting/forked-at"))
-        wait_for("level 6", lambda: second.call("REPLICASET", "FINALIZE-UPGRADE"))
         wait_for("the record", lambda: has_logged(first, b"setting/forked-at"))
         second.call("REGION", "RESUME", "NOTHING-LOST")
         second.call("SINK", "READ", "sink", cursor)

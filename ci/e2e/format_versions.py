@@ -35,7 +35,7 @@ def later_versions_open(root: Path) -> None:
     for version in (2, 3):
         (root / str(version)).mkdir()
         fixture_opens(root / str(version), version)
-    check_services(CI / "fixtures/formats/v4.tar.xz", root, level=4)
+    check_services(CI / "fixtures/formats/v4.tar.xz", root)
 
 
 def fixture_opens(root: Path, version: int) -> None:

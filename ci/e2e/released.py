@@ -1,4 +1,4 @@
-"""Compatibility with every release in ci/fixtures/released: its names still exist, and its data opens whole."""
+"""Compatibility with the releases in ci/fixtures/released: the last one's names still exist, and the data of each opens whole."""
 
 import json
 import re
@@ -21,8 +21,10 @@ from judge.suite import run_functions
 CI = Path(__file__).resolve().parents[1]
 RELEASES = CI / "fixtures/released"
 MEMBER_ADDRESS = "127.0.0.1:17599"
-# The feature level of the replica set in each release's services.tar.xz.
-MEMBER_LEVELS = {"6a969a0": 3, "9c5a79c": 4}
+# Only the names of the last release are promised.
+SURFACE = RELEASES / "d71d656/surface.txt"
+# The feature level that a replica set of any release has once it runs on this build.
+LEVEL = 6
 RELEASES_WITHOUT_SERVICES = {"0.1.0"}
 RELEASES_WITHOUT_FEATURES = {"0.1.0", "6a969a0"}
 
@@ -85,14 +87,13 @@ def is_connector_flag(name: str) -> bool:
     return name.startswith("flag connect ")
 
 
-def check_names(release: Path, scratch: Path) -> None:
-    released = {name for name in (release / "surface.txt").read_text().splitlines() if not is_connector_flag(name)}
-    with durable_server(scratch / "empty", 2) as server:
+def released_names_exist() -> None:
+    released = {name for name in SURFACE.read_text().splitlines() if not is_connector_flag(name)}
+    with tempfile.TemporaryDirectory() as scratch, durable_server(Path(scratch, "empty"), 2) as server:
         wait_gateway_ready(server)
         current = set(server_names(server))
     current |= current_flags(released)
     assert released and released <= current, f"released names are missing: {sorted(released - current)}"
-    print(f"pass  {release.name}: {len(released)} names")
 
 
 def read_key(client: resp.Client, key: bytes) -> list[Any]:
@@ -158,7 +159,7 @@ def check_data(release: Path, scratch: Path) -> None:
     check_directory(scratch / "restored", expected, has_namespace=release.name != "0.1.0")
 
 
-def check_services(archive: Path, scratch: Path, level: int) -> None:
+def check_services(archive: Path, scratch: Path) -> None:
     """Compares the replies to commands. ci/sql/released_data.py runs the queries."""
     for name, replies in unpack(archive, scratch).items():
         expected = {command: reply for command, reply in replies.items() if not is_query(command)}
@@ -168,7 +169,7 @@ def check_services(archive: Path, scratch: Path, level: int) -> None:
                 wait_for(f"{name}'s data", partial(has_replies, server, expected))
                 with server.client(timeout=60) as client:
                     assert client.call("SAVE") == b"OK"
-                    assert not flags or resp.info(client, "replication")["replica_set_feature_level"] == str(level)
+                    assert not flags or resp.info(client, "replication")["replica_set_feature_level"] == str(LEVEL)
                 server.kill()
         print(f"pass  {name}: the services' data opens whole on 2 and 3 cores")
 
@@ -176,6 +177,7 @@ def check_services(archive: Path, scratch: Path, level: int) -> None:
 def check_features(archive: Path, scratch: Path) -> None:
     """Opens the released files, then a new snapshot. ci/sql/released_data.py runs the queries."""
     expected = unpack(archive, scratch)
+    commands = expected["commands"]
     directory = scratch / "standalone"
     run("check", directory)
     # With the released flags alone, timing decides whether the sampled values are among the cold ones.
@@ -184,9 +186,11 @@ def check_features(archive: Path, scratch: Path) -> None:
         with durable_server(directory, cores, *flags) as server, server.client(timeout=60) as client:
             wait_loaded(server)
             wait_for("cold values", partial(spill_count, client, "spill_entries"))
-            wait_for("the features' data", partial(has_replies, server, expected["commands"]))
+            wait_for("the features' data", partial(has_replies, server, commands))
+            # An invalidation finds its keys only once. The replies after it show that they stay deleted.
+            commands = {command: reply for command, reply in commands.items() if not command.startswith("CACHE.INVALIDATE")}
             if spill_all == "yes":
-                wait_for("replies from the disk", partial(has_cold_replies, server, expected["commands"]))
+                wait_for("replies from the disk", partial(has_cold_replies, server, commands))
             assert client.call("SAVE") == b"OK"
             server.kill()
     print(f"pass  {archive.parent.name}: cold values, documents and their index open whole on 2 and 3 cores")
@@ -212,18 +216,17 @@ def has_replies(server: Server, expected: dict[str, Any]) -> bool:
     return True
 
 
-def releases_are_compatible() -> None:
+def released_data_opens() -> None:
     releases = sorted(path for path in RELEASES.iterdir() if path.is_dir())
     assert releases, "no fixtures found"
     for release in releases:
         with tempfile.TemporaryDirectory() as scratch:
             check_data(release, Path(scratch))
-            check_names(release, Path(scratch))
             if release.name not in RELEASES_WITHOUT_SERVICES:
-                check_services(release / "services.tar.xz", Path(scratch, "services"), MEMBER_LEVELS[release.name])
+                check_services(release / "services.tar.xz", Path(scratch, "services"))
             if release.name not in RELEASES_WITHOUT_FEATURES:
                 check_features(release / "features.tar.xz", Path(scratch, "features"))
 
 
 if __name__ == "__main__":
-    run_functions([releases_are_compatible])
+    run_functions([released_names_exist, released_data_opens])

@@ -2,7 +2,6 @@
 
 import os
 import re
-import shutil
 import signal
 import subprocess
 import tempfile
@@ -23,7 +22,6 @@ from judge.suite import run_classes
 CPUS = sorted(os.sched_getaffinity(0))
 DISK = ("--disk-limit", "32mb")
 ALL_COLD = (*DISK, "--disk-spill-all", "yes")
-LEVEL_4_DATA = Path(__file__).resolve().parents[1] / "fixtures/released/9c5a79c/services.tar.xz"
 KEYS = 300
 VALUE_BYTES = 4000
 
@@ -257,11 +255,8 @@ class Members(Case):
         cluster.verify()
         return next(node.dir.glob("raft/snap-*/manifest")).parent
 
-    def test_catch_up_sends_segments_only_from_level_5(self) -> None:
-        cluster = ReplicaSet(COREWHEEL, 1)
-        shutil.unpack_archive(LEVEL_4_DATA, self.root)
-        shutil.move(self.root / "member", cluster.nodes[0].dir)
-        with cluster:
+    def test_catch_up_sends_segments(self) -> None:
+        with ReplicaSet(COREWHEEL, 1) as cluster:
             leader = cluster.leader()
             with leader.client() as client:
                 fill(client)
@@ -269,14 +264,9 @@ class Members(Case):
             leader.flags += ALL_COLD
             leader.start()
             save_and_purge(cluster.leader())
-            self.assertEqual(leader.status()["feature_level"], 4)
-            self.assertEqual({(path.suffix, version(path)) for path in self.add(cluster).iterdir()}, {(".snap", 3), ("", 3)})
-
-            tool("cluster", "finalize-upgrade", "--yes", "-p", leader.port)
-            save_and_purge(leader)
             for flags in (DISK, ()):
                 self.assertEqual({path.name for path in self.add(cluster, *flags).glob("*.spill")}, segments(leader.dir))
-            follower = cluster.nodes[2]
+            follower = cluster.nodes[1]
             tool("backup", "create", "--dir", follower.dir, "--to", self.root / "store")
             self.check_restore(self.root / "store")
 

@@ -4,11 +4,11 @@ import re
 from typing import Any
 
 from kubernetes.case import Case
-from kubernetes.pod import Pod
+from kubernetes.pod import VERSION, Pod
 from kubernetes.workload import Workload
 
 GROUP = "apis/corewheel.io/v1alpha1"
-BASE = {"version": "0.2.0", "settings": {"drain-delay-s": 0}, "storage": {"className": "local"}}
+BASE = {"version": VERSION, "settings": {"drain-delay-s": 0}, "storage": {"className": "local"}}
 WARNINGS = ("InvalidSpec", "PodFailed", "RequestFailed", "RetiredVolume", "VolumeLost")
 
 

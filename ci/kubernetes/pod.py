@@ -16,12 +16,14 @@ from typing import Any
 
 from judge.threads import CheckedThread
 from kubernetes.control_plane import HOST, PORT, ApiError, ControlPlane
+from package import version
 
 # Like the kubelet's probes, these requests do not verify the certificate.
 TLS = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
 TLS.check_hostname, TLS.verify_mode = False, ssl.CERT_NONE
 # Both tags have the same programs.
-IMAGES = ("corewheel:0.2.0", "corewheel:next")
+VERSION = version.read()
+IMAGES = (f"corewheel:{VERSION}", "corewheel:next")
 CRASH_BACKOFF_S = 2
 
 

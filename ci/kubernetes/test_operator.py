@@ -8,7 +8,7 @@ from typing import Any
 from kubernetes.case import TIMEOUT_S
 from kubernetes.control_plane import ApiError, expire_certificate, issue_certificate
 from kubernetes.operator_case import OperatorCase
-from kubernetes.pod import Pod
+from kubernetes.pod import VERSION, Pod
 
 BATCH = "apis/batch/v1"
 POLICY = "apis/policy/v1"
@@ -300,7 +300,7 @@ class Undisturbed(OperatorCase):
         uids, group = self.uids(), self.api("GET", "statefulsets/db-main", group="apis/apps/v1")["spec"]
         rejected: list[tuple[dict[str, Any], str]] = [
             ({"replicas": 2}, "spec.replicas: Unsupported value"),
-            ({"version": "0.1.0"}, "spec.version.*0.2.0 or later"),
+            ({"version": "0.2.0"}, "spec.version.*0.3.0 or later"),
             ({"groups": 65}, "spec.groups.*less than or equal to 64"),
             ({"replication": "async"}, "spec.replication.*cannot be changed"),
             ({"group": 2}, "unknown field.*spec.group"),
@@ -330,7 +330,7 @@ class Undisturbed(OperatorCase):
         self.patch(paused=False, version="absent")
         self.wait_reason("PodFailed", "cannot pull corewheel:absent")
         self.assertEqual(self.api("GET", "statefulsets/db-main", group="apis/apps/v1")["spec"], group)
-        self.assertEqual(self.change(version="0.2.0", groups=1, settings={"drain-delay-s": 0}), [])
+        self.assertEqual(self.change(version=VERSION, groups=1, settings={"drain-delay-s": 0}), [])
         self.assertEqual(self.uids(), uids)
         events = self.api("GET", "events?fieldSelector=involvedObject.kind=CorewheelCluster")["items"]
         self.assertCountEqual([event["reason"] for event in events if event["type"] == "Normal"], self.steps)
@@ -358,4 +358,4 @@ class Undisturbed(OperatorCase):
     def test_example(self) -> None:
         self.command("kubectl apply --filename packaging/kubernetes/operator/example.yaml")
         self.wait_reason("Ready")
-        self.assertRegex(self.command("kubectl get cwc"), r"db +1 +3 +0.2.0 +True")
+        self.assertRegex(self.command("kubectl get cwc"), rf"db +1 +3 +{VERSION} +True")

@@ -97,8 +97,7 @@ def main() -> None:
     parser.add_argument("--seconds", type=float, default=10)
     parser.add_argument("--strategy", choices=["elements", "values"], default="elements")
     args = parser.parse_args()
-    # Release 0.2.0 lacks the option.
-    strategy = [] if args.strategy == "values" else ["STRATEGY", args.strategy]
+    strategy = ["STRATEGY", args.strategy]
     with valkey(CPUS[0]) as primary, valkey(CPUS[-1]) as replica, contextlib.closing(Relay(primary, ROUND_TRIP_MS, primary.port)) as relay:
         replica.call("REPLICAOF", LOOPBACK, primary.spare_port)
         primary.call("SET", "ready", 1)

@@ -55,10 +55,8 @@ def profile(binary: str, strategy: str | None) -> str:
         eu = stack.enter_context(counted).leader()
         if strategy:
             us = stack.enter_context(ReplicaSet(binary, 1, flags=["--region", "us"], cores=CPUS[-1:])).leader()
-            # Release 0.2.0 lacks the option.
-            option = [] if strategy == "values" else ["STRATEGY", strategy]
-            eu.call("REGION", "LINK", "us", us.peer_address, *option)
-            us.call("REGION", "LINK", "eu", eu.peer_address, *option)
+            eu.call("REGION", "LINK", "us", us.peer_address, "STRATEGY", strategy)
+            us.call("REGION", "LINK", "eu", eu.peer_address, "STRATEGY", strategy)
         clients = [stack.enter_context(eu.client()) for _ in range(CONNECTIONS)]
         rng = random.Random(1)
         # The first rounds pay for lazy initialization.

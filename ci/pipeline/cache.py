@@ -71,7 +71,7 @@ def copy_sources(checkout: Path, copy: Path) -> None:
 
 
 def share_history(checkout: Path, copy: Path) -> None:
-    """The upgrade test builds earlier releases, and packages carry the time of their commit."""
+    """The upgrade test builds the previous release, and packages carry the time of their commit."""
     link = copy / ".git"
     link.unlink(missing_ok=True)
     if (checkout / ".git").exists():

@@ -117,15 +117,10 @@ def faults(server: Job) -> list[Job]:
 
 
 def upgrades(server: Job) -> list[Job]:
-    def upgrade(commit: str, workspaces: str, flags: str = "") -> Job:
-        old = builds.build(f"build/{commit}", f"build_release {commit} {workspaces}", tools.LIBCLANG)
-        command = f'python3 ci/replica_set/upgrade.py --old target/releases/{commit}/corewheel --new "$COREWHEEL" {flags}'
-        return Job(f"upgrade/{commit}", command.strip(), (old, server, builds.sql_program(), tools.SQL_PYTHON))
-
-    return [
-        upgrade("6a969a0", "."),
-        upgrade("9c5a79c", ". sql", '--old-sql target/releases/9c5a79c/corewheel-sql --new-sql "$COREWHEEL_SQL"'),
-    ]
+    release = "d71d656"
+    old = builds.build(f"build/{release}", f"build_release {release} . sql", tools.LIBCLANG)
+    command = f'python3 ci/replica_set/upgrade.py --old target/releases/{release} --new "$COREWHEEL" --new-sql "$COREWHEEL_SQL"'
+    return [Job(f"upgrade/{release}", command, (old, server, builds.sql_program(), tools.SQL_PYTHON))]
 
 
 def redis_clients(server: Job) -> list[Job]:

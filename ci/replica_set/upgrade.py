@@ -1,246 +1,368 @@
-"""Upgrades a replica set and a sharded cluster from a release, node by node and under load, with a rollback in between.
-
-The old release is 6a969a0 (feature level 3) or, with --old-sql and --new-sql, 9c5a79c (0.2.0).
-"""
+"""Upgrades clusters of the previous release node by node, and back, while clients use SQL, JSON, the disk tier, links and sinks."""
 
 import argparse
 import contextlib
-from collections.abc import Sequence
+import functools
+import itertools
+import json
+import random
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
 from pathlib import Path
+from typing import Any
 
+import psycopg
+
+from e2e.released import LEVEL, RELEASES, unpack
+from judge import resp
+from judge.async_group import async_group, wait_copied
+from judge.errors import Refused
 from judge.polling import wait_for
-from judge.regions import behind_relays, link_ratios
 from judge.replica_set import Node, ReplicaSet
-from judge.resp import Error
 from judge.sharded import ShardedCluster
+from judge.sql import Endpoint, partitioned, sql_process
 from judge.suite import run_functions, with_arguments
-from replica_set.upgrade_steps import Load, finalize, lead, restart, under_load, wait_level
+from replica_set.upgrade_steps import WORKLOAD, Call, Load, Workload, finalize, lead, restart, under_load, wait_level
 
-OLD_LEVEL, NEW_LEVEL = 3, 6
-LARGE_RANGE = 10_500
-NEW_COMMANDS = ["ACL SETUSER limited on nopass db=1 role=read-write", "REPLICASET RESET-CLOCK", "KV.DEL /large/ PREFIX"]
-NEW_COMMANDS += ["FT.CREATE places SCHEMA at GEO", "FT.ALIASADD current docs", "FT.ALTER docs SCHEMA ADD tag TAG"]
-NEW_COMMANDS += ["JSON.SET document $ {}", "JSON.MSET {a}document $ 1 {b}document $ 2", "ACL SETUSER documents +@json"]
-NEW_COMMANDS += ["ACL SETUSER searcher -ft.alter", "FT.SYNUPDATE docs feet shoe sock", "FT.DICTADD words shoe", "FT.SUGADD titles shoe 1"]
+DISK_FLAGS = ["--disk-limit", "256mb", "--disk-spill-all", "yes"]
+# The old release stores each as a string, a document and a row. They are much larger than what the load writes.
+VALUE_BYTES = 8192
+VALUES = [random.Random(number).randbytes(VALUE_BYTES // 2).hex() for number in range(40)]
+# Only small documents move to disk, so a document holds the start of its value.
+DOCUMENT_TEXT_BYTES = 300
+SCHEMA = """
+    CREATE TABLE archive (id int PRIMARY KEY, body text);
+    CREATE TABLE event (id int PRIMARY KEY, detail jsonb, state text);
+    CREATE INDEX ON event (state)
+"""
+# Writes are idempotent, because they are retried when their outcome is unknown.
+JSON_WORKLOAD: Workload = [
+    ('JSON.SET order:$n $ {"id":$n,"state":"new"}', "JSON.GET order:$n $.id", b"[$n]"),
+    ('JSON.MERGE order:$n $ {"state":"paid"}', "JSON.GET order:$n $.state", b'["paid"]'),
+]
+SQL_WORKLOAD: Workload = [
+    ("INSERT INTO event VALUES ($n, '[$n]', 'new') ON CONFLICT DO NOTHING", "SELECT detail->>0 FROM event WHERE id = $n", b"$n"),
+    ("UPDATE event SET state = 'paid$n' WHERE id = $n", "SELECT id FROM event WHERE state = 'paid$n'", b"$n"),
+]
+# A broken connection, an unknown outcome, a serialization failure, a shutdown and an unavailable leader.
+RETRIED_SQLSTATES = {None, "08007", "40001", "57P01", "57P03"}
 
 
-def roll(group: ReplicaSet, nodes: Sequence[Node], binary: str, load: Load) -> None:
-    """Each restarted node leads for a while, so that both releases lead and follow the other."""
-    for node in nodes:
-        restart(group, node, binary)
-        load.advance()
-        lead(group, node)
-        load.advance()
+@dataclass(frozen=True)
+class Release:
+    server: Path
+    sql: Path
+
+    @property
+    def command(self) -> list[str]:
+        return ["env", f"COREWHEEL_SQL={self.sql}", str(self.server)]
+
+
+def replica_set(old: Release, new: Release) -> None:
+    """Each release opens the other's incremental snapshots, from its own directory and from a leader."""
+    group = ReplicaSet(str(old.server), flags=DISK_FLAGS)
+    configure(group, old)
+    first, second, third = group.nodes
+    with group, application(group.call, [group]) as app:
+        app.check_cold()
+        app.roll(group, [first, second], new)
+        print("  an old node catches up from a new leader")
+        catch_up(group, third)
+        app.check_as_leader(group, third)
+        print("  a new node catches up from an old leader")
+        catch_up(group, first)
+        app.check_as_leader(group, first)
+        app.roll(group, [third], new)
+        print("  rolling back")
+        app.roll(group, group.nodes, old)
+        print("  upgrading again")
+        app.roll(group, group.nodes, new)
+        app.finish(new)
+
+
+def sharded(old: Release, new: Release) -> None:
+    """SQL spans groups of both releases, and partitions with cold data move between them in both directions."""
+    cluster = ShardedCluster(str(old.server), nodes=1, flags=DISK_FLAGS)
+    main = cluster.first
+    other = cluster.create_group("other")
+    configure(main, old)
+    configure(other, old)
+    with cluster:
+        cluster.start_group("other", other)
+        cluster.rebalance()
+        with application(cluster.call, [main, other]) as app:
+            app.roll(other, other.nodes, new)
+            cluster.drain("main")
+            app.check_cold()
+            cluster.rebalance()
+            app.check_cold()
+            app.roll(main, main.nodes, new)
+            print("  rolling back one group")
+            app.roll(other, other.nodes, old)
+            app.roll(other, other.nodes, new)
+            app.finish(new)
+
+
+def asynchronous_group(old: Release, new: Release) -> None:
+    """Each release streams to the other, and has the other as its witness."""
+    with async_group(str(old.server)) as group, under_load(group.call) as load:
+        *copies, witness = group.nodes
+        for release in (new, old):
+            for node in copies:
+                restart(group, node, *release.command)
+                load.advance()
+                wait_copied(group)
+                lead(group, node)
+                load.advance()
+            restart(group, witness, *release.command)
+            group.verify()
+
+
+def unfinalized_replica_set(old: Release, new: Release) -> None:
+    """The old release runs data of the one before it. A new follower serves nothing, and a new leader raises the level."""
+    group = ReplicaSet(str(old.server), 1)
+    use_level_4_data(group)
+    with group, under_load(group.call):
+        group.add()
+        upgraded = group.create()
+        upgraded.command, upgraded.discovery = new.command, ["--join", group.leader().peer_address]
+        upgraded.start()
+        group.wait_healthy()
+        wait_level(group.nodes, 4)
+        with upgraded.client() as client:
+            client.call("READONLY")
+            wait_for("a refusal", lambda: "finalize-upgrade" in str(client.call("GET", "key:0")))
+        lead(group, upgraded)
+        wait_level(group.nodes, LEVEL)
+        group.call("BF.ADD", "filter", "item")
+        lead(group, group.nodes[0])
+        assert group.call("BF.EXISTS", "filter", "item") == 1
         group.verify()
 
 
-def check_new_commands(group: ReplicaSet, *, finalized: bool) -> None:
-    for command in NEW_COMMANDS:
-        with group.leader().client() as client:
-            reply = client.call(*command.split())
-        assert isinstance(reply, Error) != finalized and (finalized or "finalize-upgrade" in str(reply)), (command, reply)
+def unfinalized_cluster(old: Release, new: Release) -> None:
+    """A new leader of the second group has the old leader of the first one raise the level."""
+    cluster = ShardedCluster(str(old.server), nodes=1)
+    use_level_4_data(cluster.first)
+    with cluster:
+        other = cluster.add_group("other")
+        cluster.rebalance()
+        with under_load(cluster.call) as load:
+            wait_level(cluster.live(), 4)
+            restart(other, other.nodes[0], *new.command)
+            wait_level(cluster.live(), LEVEL)
+            load.advance()
 
 
-def check_old_release_is_refused(group: ReplicaSet, old: str) -> None:
-    node = group.followers()[0]
-    assert node.stop() == 0
-    command, node.command = node.command, [old]
-    with contextlib.suppress(AssertionError):
-        node.start()
-    wait_for("the old release to exit", lambda: not node.running)
-    # It stops at the level's record, or at a newer entry that it replays in the same batch.
-    assert "use a newer release" in node.log() or "cannot replay log index" in node.log(), node.log()[-2000:]
-    node.command = command
+def use_level_4_data(group: ReplicaSet) -> None:
+    """Gives a replica set of one, which has not started, the directory of a member of 0.2.0."""
+    unpack(RELEASES / "9c5a79c/services.tar.xz", group.root / "fixture")
+    (group.root / "fixture/member").rename(group.nodes[0].dir)
+
+
+def linked_regions(old: Release, new: Release) -> None:
+    """A link and a sink go on while their regions run different releases, and neither takes a restart for a rollback."""
+    eu, us = (ReplicaSet(str(old.server), 1, flags=["--region", name]) for name in ("eu", "us"))
+    with eu, us:
+        for own, other, name in ((eu, us, "us"), (us, eu, "eu")):
+            own.call("REGION", "COUNTER", "hits")
+            own.call("REGION", "LINK", name, other.nodes[0].peer_address)
+        eu.call("SINK", "CREATE", "sink", "from:")
+        cursor = b""
+        steps = [(eu, old), (eu, new), (us, old), (eu, old), (eu, new), (us, new)]
+        for step, (group, release) in enumerate(steps):
+            restart(group, group.nodes[0], *release.command)
+            exchange(eu, us, step)
+            cursor = read_sink_until(eu, cursor, f"from:us:{step}")
+        for step, group in enumerate((eu, us), len(steps)):
+            finalize(str(new.server), group.leader(), 0, "--yes")
+            restart(group, group.nodes[0], *new.command)
+            exchange(eu, us, step)
+            cursor = read_sink_until(eu, cursor, f"from:us:{step}")
+
+
+def exchange(eu: ReplicaSet, us: ReplicaSet, step: int) -> None:
+    """Writes a key and increments the counter in each region, and waits until both have all of it."""
+    keys = [f"from:eu:{step}", f"from:us:{step}"]
+    for group, key in zip((eu, us), keys, strict=True):
+        group.call("SET", key, "value")
+        group.call("INCR", "hits")
+    expected = [b"value", b"value", b"%d" % (2 * (step + 1))]
+    wait_for(f"the writes of step {step}", lambda: all(group.call("MGET", *keys, "hits") == expected for group in (eu, us)))
+
+
+def read_sink_until(group: ReplicaSet, cursor: bytes, key: str) -> bytes:
+    """Returns the cursor after the page that has `key`."""
+
+    def has_key() -> bool:
+        nonlocal cursor
+        cursor, *_, entries = group.call("SINK", "READ", "sink", cursor)
+        return any(entry[0] == key.encode() for entry in entries)
+
+    wait_for(f"{key} in the sink", has_key)
+    return cursor
+
+
+@dataclass
+class Application:
+    """The clients of a cluster, and the upgrade steps after which they check their data."""
+
+    call: Call
+    groups: Sequence[ReplicaSet]
+    loads: Sequence[Load] = ()
+
+    @property
+    def nodes(self) -> list[Node]:
+        return [node for group in self.groups for node in group.nodes]
+
+    def roll(self, group: ReplicaSet, nodes: Sequence[Node], release: Release) -> None:
+        for node in nodes:
+            # The next release must open both a snapshot and the log after it.
+            save(node)
+            self.advance()
+            restart(group, node, *release.command)
+            self.check_as_leader(group, node)
+            assert Path(f"/proc/{node.pid}/exe").samefile(release.server)
+            assert Path(f"/proc/{sql_process(node.pid)}/exe").samefile(release.sql)
+
+    def finish(self, release: Release) -> None:
+        """Finalizes the upgrade, changes the schema, and restarts at the new level."""
+        leader = self.groups[0].leader()
+        finalize(str(release.server), leader, 0, "--yes")
+        wait_level(self.nodes, leader.status()["highest_feature_level"])
+        query(leader, "ALTER TABLE archive ADD IF NOT EXISTS revision int DEFAULT 1")
+        for group in self.groups:
+            assert saves_incrementally(group.leader())
+            self.roll(group, [group.leader()], release)
+        assert query(leader, "SELECT sum(revision) FROM archive") == [(len(VALUES),)]
+
+    def check_as_leader(self, group: ReplicaSet, node: Node) -> None:
+        if group.leader() is not node:
+            lead(group, node)
+        self.advance()
+        self.check_cold()
+        group.verify()
+
+    def advance(self) -> None:
+        for load in self.loads:
+            load.advance()
+
+    def check_cold(self) -> None:
+        """Checks that what the old release stored is intact, and comes from the leaders' disks."""
+        with contextlib.ExitStack() as paused:
+            # The load's own disk reads would hide a value that is served from memory.
+            for load in self.loads:
+                paused.enter_context(load.round_lock)
+            string_and_row_bytes = 2 * len(VALUES) * VALUE_BYTES
+            wait_for("cold values", lambda: self.spill_total("spill_live_bytes") >= string_and_row_bytes)
+            with self.reading_from_disk("strings"):
+                for number, value in enumerate(VALUES):
+                    assert self.call("GET", f"string:{number}").decode() == value
+            with self.reading_from_disk("documents"):
+                for number, value in enumerate(VALUES):
+                    assert json.loads(self.call("JSON.GET", f"document:{number}")) == {"text": value[:DOCUMENT_TEXT_BYTES]}
+            for node in self.nodes:
+                with self.reading_from_disk("rows"):
+                    assert query(node, "SELECT id, body FROM archive ORDER BY id") == list(enumerate(VALUES))
+
+    @contextlib.contextmanager
+    def reading_from_disk(self, what: str) -> Iterator[None]:
+        counters = ("spill_reads", "spill_blocking_reads")
+        target = self.spill_total(*counters) + len(VALUES)
+        yield
+        wait_for(f"a disk read for each of the {what}", lambda: self.spill_total(*counters) >= target)
+
+    def spill_total(self, *fields: str) -> int:
+        total = 0
+        for group in self.groups:
+            with group.leader().client() as client:
+                info = resp.info(client, "spill")
+            total += sum(int(info[field]) for field in fields)
+        return total
+
+
+@contextlib.contextmanager
+def application(call: Call, groups: Sequence[ReplicaSet]) -> Iterator[Application]:
+    """Stores `VALUES` and starts the load. At the end, every acknowledged write must be present."""
+    app = Application(call, groups)
+    with Endpoint(app.nodes[0].spare_port).wait_ready() as connection:
+        connection.execute(partitioned(SCHEMA, count=4))
+        for number, value in enumerate(VALUES):
+            call("SET", f"string:{number}", value)
+            call("JSON.SET", f"document:{number}", "$", json.dumps({"text": value[:DOCUMENT_TEXT_BYTES]}))
+            connection.execute("INSERT INTO archive VALUES (%s, %s)", [number, value])
+    nodes = itertools.cycle(app.nodes)
+
+    def call_sql(*words: str) -> bytes:
+        rows = try_query(next(nodes), " ".join(words))
+        return ",".join(str(value) for (value,) in rows).encode()
+
+    with under_load(call, [*WORKLOAD, *JSON_WORKLOAD]) as commands, under_load(call_sql, SQL_WORKLOAD) as statements:
+        app.loads = [commands, statements]
+        yield app
+
+
+def configure(group: ReplicaSet, release: Release) -> None:
+    for node in group.nodes:
+        node.command = release.command
+        Endpoint.enable(node)
+
+
+def catch_up(group: ReplicaSet, node: Node) -> None:
+    """Empties a follower, which then receives the leader's spill files."""
+    node.wipe()
+    assert saves_incrementally(group.leader())
     node.start()
     group.wait_healthy()
-
-    stranger = group.create()
-    stranger.command, stranger.discovery = [old], ["--join", group.leader().peer_address]
-    stranger.start()
-    wait_for("a refusal", lambda: f"the cluster is at level {NEW_LEVEL}; upgrade that node" in (stranger.status()["problem"] or ""))
-    group.nodes.remove(stranger)
-    stranger.wipe()
+    group.verify()
+    assert list(node.dir.glob("raft/snap-*/*.spill")), sorted(node.dir.rglob("*"))
 
 
-def replica_set(old: str, new: str) -> None:
-    with ReplicaSet(old) as group, under_load(group.call) as load:
-        first, second, third = group.nodes
-        group.call("FT.CREATE", "docs", "PREFIX", 1, "doc:", "SCHEMA", "body", "TEXT")
-        group.call("NAMESPACE", "CREATE", "shop")
-        roll(group, [first, second], new, load)
-        assert f"{third.peer_address} supports feature levels up to {OLD_LEVEL}" in finalize(new, first, 1, "--yes")
-        lead(group, third)
-        assert "runs an older release" in finalize(new, first, 1, "--yes")
-        roll(group, [third], new, load)
-        wait_level(group.nodes, OLD_LEVEL)
-        for start in range(0, LARGE_RANGE, 100):
-            group.call("KV.TXN", "THEN", *(word for key in range(start, start + 100) for word in ("PUT", f"/large/{key}", "value")))
-        check_new_commands(group, finalized=False)
-        assert "cannot be undone" in finalize(new, first, 0, "--dry-run") and "--yes" in finalize(new, first, 2)
-        for node in group.nodes:
-            node.call("SAVE")
-
-        print("  rolling back")
-        roll(group, group.nodes, old, load)
-        print("  upgrading again, with a wiped node that gets a snapshot from the old release")
-        first.wipe()
-        first.command = [new]
-        first.start()
-        group.wait_healthy()
-        roll(group, [second, third], new, load)
-        down = group.followers()[0]
-        down.stop()
-        wait_for("a refusal", lambda: b"is unreachable" in group.call("REPLICASET", "FINALIZE-UPGRADE", "DRYRUN"))
-        assert "is unreachable" in finalize(new, group.leader(), 1, "--yes")
-        down.start()
-        group.wait_healthy()
-        assert f"now at feature level {NEW_LEVEL}" in finalize(new, group.followers()[0], 0, "--yes")
-        assert "already" in finalize(new, first, 0)
-        wait_level(group.nodes, NEW_LEVEL)
-        check_new_commands(group, finalized=True)
-        check_old_release_is_refused(group, old)
-        roll(group, group.nodes, new, load)
-        wait_level(group.nodes, NEW_LEVEL)
-        assert group.call("FT.SEARCH", "docs", "text1", "NOCONTENT") == [1, b"doc:1"]
+def saves_incrementally(node: Node) -> bool:
+    save(node)
+    latest = max(node.dir.glob("snap/*/manifest")).parent
+    return any(latest.glob("*.spill"))
 
 
-def cold_data(old: str, new: str) -> None:
-    """A leader with `disk-limit` sends full snapshots while a member may run the old release."""
-    with ReplicaSet(old, 1) as group, under_load(group.call) as load:
-        [leader] = group.nodes
-        leader.flags += ["--disk-limit", "64mb", "--disk-spill-all", "yes"]
-        restart(group, leader, new)
-        load.advance()
-        leader.call("SAVE")
-        for _ in range(3):
-            load.advance()
-        follower = group.add()
-        group.wait_healthy()
-        group.verify()
-        assert {path.suffix for path in follower.dir.glob("raft/snap-*/*")} == {".snap", ""}
-        restart(group, follower, new)
-        finalize(new, leader, 0, "--yes")
-        wait_level(group.nodes, NEW_LEVEL)
-        leader.call("SAVE")
-        assert list(leader.dir.glob("snap/*/*.spill"))
+def save(node: Node) -> None:
+    # `SAVE` fails while the node writes a snapshot of its own accord.
+    wait_for("a snapshot", functools.partial(node.call, "SAVE"))
 
 
-def regions(old: str, new: str) -> None:
-    """A link is compressed once both of its nodes are upgraded. Reads with a bound need an upgraded leader."""
-    group = ReplicaSet(old)
-    for node, region in zip(group.nodes, ["eu", "us", "ap"], strict=True):
-        node.flags += ["--node-tags", f"region={region}"]
-    first, second, third = group.nodes
-    with behind_relays(group, [40] * 3) as relays, under_load(group.call):
-        second.flags += ["--follower-reads", "--follower-staleness-ms", "1000"]
-        restart(group, second, new)
-        assert link_ratios(group, relays)[1] > 1
-        with second.client() as client:
-            assert "MASTERDOWN" in str(client.call("GET", "order:1"))
-        first.flags += ["--leader-region", "eu"]
-        restart(group, first, new)
-        wait_for("the preferred leader", lambda: group.leader() is first)
-        wait_for("a follower read", lambda: second.call("GET", "order:1"))
-        _, upgraded, released = link_ratios(group, relays)
-        assert upgraded < 0.25 and released > 1, (upgraded, released)
-        restart(group, third, new)
-        assert link_ratios(group, relays)[2] < 0.25
-        group.verify()
+def query(node: Node, sql: str) -> list[tuple[Any, ...]]:
+    [rows] = wait_for(sql, lambda: [try_query(node, sql)])
+    return rows
 
 
-def state_machines(old: str, new: str) -> None:
-    """Namespaces get stores of their own only after the upgrade, and only if they had no state machines."""
-    define = 'SM.DEFINE m 1 {"states":["a"],"initial":"a","transitions":[]}'
-    with ReplicaSet(old, 1) as group:
-        [node] = group.nodes
-
-        def run(db: int, *lines: str) -> str:
-            with group.leader().client() as client:
-                return str([client.call(*line.split()) for line in [f"SELECT {db}", *lines]][-1])
-
-        run(1, define, "SM.CREATE m ID early")
-        restart(group, node, new)
-        run(2, define, "SM.CREATE m ID early")
-        assert "finalize-upgrade" in run(3, "SM.CONFIG STORES 4")
-        restart(group, node, old)
-        assert '"id":"early"' in run(2, "SM.GET early")
-        restart(group, node, new)
-        finalize(new, node, 0, "--yes")
-        for db in (1, 2):
-            assert "CONFLICT" in run(db, "SM.CONFIG STORES 4") and '"id":"early"' in run(db, define, "SM.GET early")
-        assert '"stores":4' in run(3, "SM.CONFIG STORES 4", "SM.STATUS")
-
-
-def check_replacement_is_refused(cluster: ShardedCluster, name: str) -> None:
-    replacement = cluster.create_group(name, 1)
-    [lost], [waiting] = cluster.groups[name].nodes, replacement.nodes
-    assert lost.stop() == 0
-    waiting.start()
+def try_query(node: Node, sql: str) -> list[tuple[Any, ...]]:
+    """Raises `Refused` for the errors that a restart may cause."""
     try:
-        wait_for("a refusal", lambda: "finalize-upgrade" in cluster.cli("cluster", "force-recover", node=waiting).stderr)
-    finally:
-        waiting.kill()
-    lost.start()
+        with Endpoint(node.spare_port).connect() as connection:
+            cursor = connection.execute(sql)
+            return cursor.fetchall() if cursor.description else []
+    except psycopg.Error as error:
+        if error.sqlstate in RETRIED_SQLSTATES:
+            raise Refused(error) from error
+        raise
 
 
-def sharded(old: str, new: str) -> None:
-    with ShardedCluster(old, groups=2) as cluster:
-        cluster.rebalance()
-        main, other = cluster.groups.values()
-        with under_load(cluster.call) as load:
-            roll(other, other.nodes, new, load)
-            assert "group 'main' runs an older release" in finalize(new, other.leader(), 1, "--yes")
-            print("  moving partitions between the releases")
-            cluster.drain("main")
-            cluster.rebalance()
-            roll(main, main.nodes, new, load)
-            print("  adding a group before the upgrade is finalized")
-            main.binary = new
-            added = cluster.add_group("added", nodes=1)
-            check_replacement_is_refused(cluster, "added")
-            cluster.rebalance()
-            wait_level(cluster.live(), OLD_LEVEL)
-            roll(other, other.nodes[:1], old, load)
-            assert "older release" in finalize(new, main.leader(), 1, "--yes")
-            roll(other, other.nodes[:1], new, load)
-            assert f"now at feature level {NEW_LEVEL}" in finalize(new, added.leader(), 0, "--yes")
-            wait_level(cluster.live(), NEW_LEVEL)
-            cluster.drain("added")
-            for group in (main, other):
-                group.verify()
-
-
-def from_level_3(old: Path, new: Path) -> None:
-    run_functions(with_arguments([replica_set, cold_data, regions, state_machines, sharded], str(old), str(new)), names=[])
-
-
-def with_sql(old: Path, old_sql: Path, new: Path, new_sql: Path) -> None:
-    # Imported here because only these cases need psycopg.
-    from replica_set.upgrade_features import CASES, Release
-
-    run_functions(with_arguments(CASES, Release(old, old_sql), Release(new, new_sql)), names=[])
-
-
-def program(argument: str) -> Path:
+def existing_path(argument: str) -> Path:
     path = Path(argument).resolve()
-    if not path.is_file():
-        raise argparse.ArgumentTypeError(f"{argument} is not a file")
+    if not path.exists():
+        raise argparse.ArgumentTypeError(f"{argument} does not exist")
     return path
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--old", required=True, type=program, help="the release's corewheel")
-    parser.add_argument("--new", required=True, type=program, help="this build's corewheel")
-    parser.add_argument("--old-sql", type=program, help="the release's corewheel-sql")
-    parser.add_argument("--new-sql", type=program, help="this build's corewheel-sql")
+    parser.add_argument("--old", required=True, type=existing_path, help="the directory with the previous release's programs")
+    parser.add_argument("--new", required=True, type=existing_path, help="this build's corewheel")
+    parser.add_argument("--new-sql", required=True, type=existing_path, help="this build's corewheel-sql")
+    parser.add_argument("cases", nargs="*", help="the cases to run; by default, all")
     arguments = parser.parse_args()
-    if arguments.old_sql and arguments.new_sql:
-        with_sql(arguments.old, arguments.old_sql, arguments.new, arguments.new_sql)
-    elif arguments.old_sql or arguments.new_sql:
-        parser.error("--old-sql and --new-sql must be given together")
-    else:
-        from_level_3(arguments.old, arguments.new)
+    old = Release(arguments.old / "corewheel", arguments.old / "corewheel-sql")
+    cases = [replica_set, sharded, asynchronous_group, unfinalized_replica_set, unfinalized_cluster, linked_regions]
+    run_functions(with_arguments(cases, old, Release(arguments.new, arguments.new_sql)), names=arguments.cases)
 
 
 if __name__ == "__main__":

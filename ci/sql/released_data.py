@@ -5,7 +5,6 @@ import unittest
 from pathlib import Path
 
 from e2e.released import RELEASES, is_query, member_flags, unpack
-from judge.polling import wait_for
 from judge.ports import reserve_ports
 from judge.program import durable_server
 from judge.sql import Endpoint, outcome
@@ -27,11 +26,11 @@ class ReleasedData(unittest.TestCase):
                 expected = unpack(archive, Path(scratch))
                 self.check_queries(Path(scratch, "standalone"), expected["flags"], expected["queries"])
 
-    def test_new_definitions_wait_for_the_upgrade_to_be_finalized(self) -> None:
+    def test_a_released_member_accepts_newer_definitions(self) -> None:
         scratch = Path(self.enterContext(tempfile.TemporaryDirectory()))
         unpack(RELEASES / "9c5a79c/services.tar.xz", scratch)
         endpoint = Endpoint(reserve_ports())
-        server = self.enterContext(durable_server(scratch / "member", 2, *member_flags(), "--sql-port", str(endpoint.port)))
+        self.enterContext(durable_server(scratch / "member", 2, *member_flags(), "--sql-port", str(endpoint.port)))
         session = self.enterContext(endpoint.wait_ready())
         session.execute("""CREATE EXTENSION IF NOT EXISTS citext; CREATE SCHEMA s; CREATE TABLE s.t (name citext, data bytea);
             CREATE FUNCTION s.f() RETURNS int LANGUAGE sql AS 'SELECT 1'; CREATE VIEW s.old AS SELECT max(name) FROM s.t;
@@ -50,10 +49,6 @@ class ReleasedData(unittest.TestCase):
             "ALTER DEFAULT PRIVILEGES REVOKE DELETE ON TABLES FROM CURRENT_USER",
         ]
         for sql in statements:
-            self.assertEqual(outcome(session, sql), "55000", sql)
-        self.enterContext(server.client(timeout=60)).call("REPLICASET", "FINALIZE-UPGRADE")
-        wait_for("the new level", lambda: outcome(session, statements[0]) == "CREATE INDEX")
-        for sql in statements[1:]:
             session.execute(sql)
         self.assertEqual(outcome(session, "SELECT upper('é'), 'É'::citext = 'é', 'a' < 'B'"), [("é", False, False)])
 
