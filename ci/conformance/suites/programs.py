@@ -12,12 +12,12 @@ import sys
 from judge import suite_output
 from judge.known_failures import Run
 
-VERSION = 1
+VERSION = 2
 SECONDS_MAX = 90
 HERE = os.path.join(os.path.dirname(os.path.abspath(__file__)), "programs")
 
-# Celery without its own choice of a Redis client, which is older.
-PYTHON = ["celery==5.4.0", "django==5.1.4", "packaging==24.2", "redis==6.4.0", "rq==2.1.0"]
+# Django 6 needs Python 3.12, and Debian 12 has 3.11.
+PYTHON = ["celery[redis]==5.7.0", "django==5.2.20", "redis==8.2.1", "rq==3.1.0"]
 PACKAGES = {"sidekiq": "ruby-sidekiq", "php": "php-cli php-redis"}
 AREAS = {
     "ioredis": "node ioredis.mjs", "node-redis": "node node_redis.mjs", "BullMQ": "node bullmq.mjs", "Django cache": "python django_cache.py",
@@ -26,16 +26,12 @@ AREAS = {
 
 
 def fetch(home):
-    """Installs the clients under `home`, once, and the languages on this machine where they are missing."""
+    """Installs the clients under `home`, and the languages on this machine where they are missing."""
     shutil.copytree(HERE, home, dirs_exist_ok=True)
-    if not os.path.isdir(f"{home}/node_modules"):
-        subprocess.run(["npm", "install", "--silent", "--no-audit", "--no-fund"], cwd=home, check=True)
-    installed = f"{home}/venv/installed"
-    if not os.path.exists(installed):
+    subprocess.run(["npm", "install", "--silent", "--no-audit", "--no-fund"], cwd=home, check=True)
+    if not os.path.exists(f"{home}/venv/bin/pip"):
         subprocess.run([sys.executable, "-m", "venv", f"{home}/venv"], check=True)
-        subprocess.run([f"{home}/venv/bin/python", "-m", "pip", "install", "--quiet", *PYTHON], check=True)
-        with open(installed, "w", encoding="utf-8"):
-            pass
+    subprocess.run([f"{home}/venv/bin/python", "-m", "pip", "install", "--quiet", *PYTHON], check=True)
     missing = [package for program, packages in PACKAGES.items() if shutil.which(program) is None for package in packages.split()]
     if missing:
         subprocess.run(["apt-get", "-qq", "install", "-y", "--no-install-recommends", *missing], check=True, stdout=subprocess.DEVNULL)

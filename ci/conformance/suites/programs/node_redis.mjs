@@ -18,14 +18,11 @@ await tried("transactions", async () => {
   assert.deepEqual(await client.multi().set("k", "1").incr("k").get("k").exec(), ["OK", 2, "2"]);
 });
 await tried("watching", async () => {
-  await assert.rejects(
-    client.executeIsolated(async (own) => {
-      await own.watch("watched");
-      await client.set("watched", "1");
-      return own.multi().get("watched").exec();
-    }),
-    WatchError,
-  );
+  const own = await client.duplicate().connect();
+  await own.watch("watched");
+  await client.set("watched", "1");
+  await assert.rejects(own.multi().get("watched").exec(), WatchError);
+  await own.close();
 });
 await tried("scripts", async () => {
   assert.equal(await client.eval("return redis.call('incrby', KEYS[1], ARGV[1])", { keys: ["counter"], arguments: ["5"] }), 5);
@@ -37,7 +34,7 @@ await tried("publish and subscribe", async () => {
   await subscriber.subscribe("news", heard);
   assert.equal(await client.publish("news", "hello"), 1);
   assert.equal(await message, "hello");
-  await subscriber.disconnect();
+  subscriber.destroy();
 });
 await tried("streams", async () => {
   const id = await client.xAdd("events", "*", { kind: "login" });
@@ -53,5 +50,5 @@ await tried("places", async () => {
   await client.geoAdd("cities", [{ longitude: 13.36, latitude: 38.11, member: "Palermo" }, { longitude: 15.08, latitude: 37.5, member: "Catania" }]);
   assert.deepEqual(await client.geoSearch("cities", { longitude: 15, latitude: 37 }, { radius: 100, unit: "km" }), ["Catania"]);
 });
-await client.disconnect();
+await client.close();
 process.exit(0);
