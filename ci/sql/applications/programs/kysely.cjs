@@ -1,6 +1,7 @@
 // Kysely migrates under an advisory lock, inspects the tables and runs queries.
-const { Kysely, Migrator, NO_MIGRATIONS, PostgresDialect, sql } = require("kysely");
+const { Kysely, PostgresDialect, sql } = require("kysely");
 const { jsonArrayFrom } = require("kysely/helpers/postgres");
+const { Migrator, NO_MIGRATIONS } = require("kysely/migration");
 const { Pool } = require("pg");
 
 const migrations = {

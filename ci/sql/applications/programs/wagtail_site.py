@@ -27,5 +27,6 @@ print([client.get(path).status_code for path in ("/search/?query=harbour", "/adm
 subprocess.run([Path(sys.executable).with_name("wagtail"), "start", "harbour", "."], check=True)
 with Path("harbour/settings/dev.py").open("a") as settings:
     settings.write(SETTINGS)
-for command in (["migrate"], ["update_index"], ["shell", "-c", VISIT]):
+# The progress messages of `update_index` contain a memory address, which differs between runs.
+for command in (["migrate"], ["update_index", "--verbosity=0"], ["shell", "-c", VISIT]):
     subprocess.run([sys.executable, "manage.py", *command], check=True)
