@@ -61,7 +61,8 @@ def passes(suite: Suite, version: str, sha256: str) -> bool:
 
 if __name__ == "__main__":
     results = [
-        passes(sqlalchemy, "2.1.10", "fea5643722303be9cd9a9bb18924fb451046522d3a83d9b1dea118411575b182"),
+        passes(sqlalchemy, "2.1.11", "79243305a8c49248c7b133913920b325192efb249f4cda80b5402c0bcb817a51"),
+        # Django 6 needs Python 3.12, and Debian 12 has 3.11.
         passes(django, "5.2.20", "37a2895b4039ad388ffc8fb62603aba497b0c2fe884eb40ead3e8ad7a3ccad57"),
     ]
     sys.exit(0 if all(results) else 1)
