@@ -9,7 +9,6 @@ mod batch;
 mod cache;
 mod catalog;
 mod codec;
-mod compat;
 mod distributed;
 mod error;
 mod explain;
@@ -85,14 +84,12 @@ impl Analytics {
     }
 
     /// Begins to run parts of other nodes' queries.
-    #[doc(hidden)]
     pub fn start_worker(&self, instance: &Arc<Instance>) -> std::io::Result<()> {
         distributed::serve(instance.clone(), self.0.clone())
     }
 
     /// The worker's tasks, the bytes that they have sent, and the distributed queries that ran in
     /// this process instead.
-    #[doc(hidden)]
     pub fn metrics(&self) -> [u64; 3] {
         self.0.network.metrics()
     }

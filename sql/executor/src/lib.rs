@@ -34,19 +34,12 @@ macro_rules! ensure {
 }
 
 mod catalog;
-mod compat;
 mod evaluation;
 mod foundation;
 mod sessions;
 mod statements;
 mod syntax;
 
-pub use crate::compat::context::{Catalog, Context};
-pub use crate::compat::engine::{QueryEngine, Scan};
-pub use crate::compat::session::{Instance, Outcome, Rows, Session};
-#[doc(hidden)]
-pub use crate::compat::stream_from_internal;
-pub use crate::compat::{Row, RowStream};
 pub use crate::evaluation::instance::Limits;
 pub use crate::evaluation::session_state::{Notice, Status};
 pub use crate::foundation::Field;
@@ -57,7 +50,6 @@ pub use crate::statements::outcome::Tag;
 pub use crate::syntax::CopyOptions;
 
 /// What `sql/analytics` and `sql/server` use. It works on the internal values and plans.
-#[doc(hidden)]
 pub mod internal {
     pub use crate::catalog::inheritance::{inherited_constraint, inherited_index, is_valid_index};
     pub use crate::catalog::stored::{object_references, references};

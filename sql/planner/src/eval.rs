@@ -25,7 +25,6 @@ pub struct Context<'a> {
 }
 
 /// Takes a row, and returns whether it wants no more.
-#[doc(hidden)]
 pub type RowVisitor<'a> = dyn FnMut(&[Datum]) -> Result<bool> + Send + 'a;
 
 /// Performs I/O for the expressions of one statement execution.

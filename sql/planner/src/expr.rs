@@ -155,12 +155,10 @@ impl Subquery {
     }
 
     /// The name of the transition table that it stands for. Its only column has the table's rows.
-    #[doc(hidden)]
     pub fn transition_table(&self) -> Option<&str> {
         self.transition_table.as_deref()
     }
 
-    #[doc(hidden)]
     pub fn side_effects(&self) -> SideEffects {
         self.side_effects
     }

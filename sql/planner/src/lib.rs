@@ -7,38 +7,22 @@
 //! The crate root has the released API. The server imports from `internal` and the other hidden
 //! modules, and `compat` converts between the two.
 
-#[doc(hidden)]
 pub mod acl;
-#[doc(hidden)]
 pub mod binder;
-mod compat;
-#[doc(hidden)]
 pub mod ctid;
-#[doc(hidden)]
 pub mod definition;
-#[doc(hidden)]
 pub mod effects;
 mod eval;
 mod expr;
-#[doc(hidden)]
 pub mod locking;
-#[doc(hidden)]
 pub mod metadata;
-#[doc(hidden)]
 pub mod objects;
 mod plan;
-#[doc(hidden)]
 pub mod side_effects;
 mod simple;
 mod statement;
 mod subquery;
 
-pub use compat::evaluation::{Context, Runtime, SubqueryRows, row_count};
-pub use compat::expr::{Expr, ExprKind, Subquery, SubqueryKind};
-pub use compat::plan::*;
-pub use compat::schema;
-pub use compat::statement::*;
-pub use compat::syntax::*;
 pub use expr::{ColumnId, Comparison};
 pub use plan::{FrameUnits, JoinKind, LockWait, OutputColumn, SetKind};
 pub use sql_types::{Budget, Memory};
@@ -47,7 +31,6 @@ pub use subquery::SubqueryCache;
 
 /// The expressions, plans and statements that the SQL server uses. They hold more than the released
 /// ones.
-#[doc(hidden)]
 pub mod internal {
     pub use sql_types::internal::{Budget, Memory};
 

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use sql_types::internal::{Datum, FrameExclusion, Function, Type};
-pub use sqlparser::ast::WindowFrameUnits as FrameUnits;
 
 use crate::expr::{ColumnId, Expr};
 use crate::locking::TableLock;
@@ -137,6 +136,17 @@ pub struct WindowCall {
     pub exclusion: FrameExclusion,
 }
 
+/// What the offsets of a window's frame count.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum FrameUnits {
+    /// Rows.
+    Rows,
+    /// The difference in the value of the sort key.
+    Range,
+    /// Groups of peers.
+    Groups,
+}
+
 /// One end of a window frame. A missing offset means `UNBOUNDED`.
 #[derive(Clone, Debug, PartialEq)]
 pub enum FrameBound {
@@ -210,7 +220,6 @@ impl OutputColumn {
     }
 
     /// A reference to the column.
-    #[doc(hidden)]
     pub fn reference(&self) -> Expr {
         Expr::column(self.id, self.ty)
     }

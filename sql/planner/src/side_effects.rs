@@ -92,7 +92,6 @@ impl FromIterator<Self> for SideEffects {
     }
 }
 
-#[doc(hidden)]
 impl Expr {
     pub fn side_effects(&self) -> SideEffects {
         let own = match &self.kind {
@@ -125,7 +124,6 @@ impl Expr {
     }
 }
 
-#[doc(hidden)]
 impl Plan {
     pub fn side_effects(&self) -> SideEffects {
         let inputs: SideEffects = self.inputs.iter().map(Self::side_effects).collect();
@@ -153,7 +151,6 @@ impl Plan {
     }
 }
 
-#[doc(hidden)]
 impl BoundStatement {
     /// Leaves out what the definition of the target adds, such as defaults and triggers.
     pub fn side_effects(&self) -> SideEffects {

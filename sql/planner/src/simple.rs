@@ -62,7 +62,6 @@ impl Query {
     }
 
     /// The query as a [`SimpleSelect`] without a table or filter, and the plan whose rows it reads.
-    #[doc(hidden)]
     pub fn as_select_over(&self) -> Option<(SimpleSelect, &Plan)> {
         let mut select = SimpleSelect {
             output: self.columns.iter().map(OutputColumn::reference).collect(),
@@ -76,7 +75,6 @@ impl Query {
 
 impl SimpleSelect {
     /// The expressions that read the input's rows.
-    #[doc(hidden)]
     pub fn input_expressions_mut(&mut self) -> impl Iterator<Item = &mut Expr> {
         let output = if self.aggregates.is_empty() {
             &mut self.output[..]

@@ -56,7 +56,6 @@ impl SubqueryCache {
     }
 
     /// Sets the result of an uncorrelated subquery, whose own query then never runs.
-    #[doc(hidden)]
     pub fn set_result(&self, subquery: &Arc<Subquery>, rows: Vec<Vec<Datum>>) -> Result<()> {
         let (rows, _) = self.charge(&[], rows)?;
         self.entries().results.insert(

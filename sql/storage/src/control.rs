@@ -111,7 +111,6 @@ impl Storage {
     }
 
     /// Finds out the cluster's feature level, which never falls.
-    #[doc(hidden)]
     pub async fn check_feature_level(&self) -> Result<()> {
         if self.0.level.load(Ordering::Relaxed) < LATEST_LEVEL {
             let level = self
@@ -145,7 +144,6 @@ impl Storage {
     }
 
     /// The SCRAM verifier of a user who has one.
-    #[doc(hidden)]
     pub async fn scram_verifier(&self, user: &str) -> Result<Option<String>> {
         self.check_feature_level().await?;
         if self.0.level.load(Ordering::Relaxed) < 4 {
@@ -163,7 +161,6 @@ impl Storage {
 
     /// Replaces a user's password, as `caller` connected from `origin`. A user who does not exist
     /// is created with the right to use SQL.
-    #[doc(hidden)]
     pub async fn set_password(
         &self,
         (caller, origin): (&str, SocketAddr),
@@ -204,7 +201,6 @@ impl Storage {
 
     /// Pins a partition of the cluster to a group, or unpins it, as `caller` connected from
     /// `origin`.
-    #[doc(hidden)]
     pub async fn pin(
         &self,
         (caller, origin): (&str, SocketAddr),
@@ -236,7 +232,6 @@ impl Storage {
 
     /// Whether the server has snapshots but no WAL, so that a restart finds each store as of
     /// another time.
-    #[doc(hidden)]
     pub async fn has_only_snapshots(&self) -> Result<bool> {
         self.call_node(Args::of(&["GATEWAY", "SQL", "SNAPSHOTSONLY"]))
             .await?
@@ -273,13 +268,11 @@ impl Storage {
 
     /// A number that rises whenever a user with this name is deleted, as [`Storage::users`] or
     /// [`Storage::read_generation`] last saw it.
-    #[doc(hidden)]
     pub fn generation(&self, name: &str) -> u64 {
         lock(&self.0.generations).get(name).copied().unwrap_or(0)
     }
 
     /// Asks for the generation of a name, which need not be that of an existing user.
-    #[doc(hidden)]
     pub async fn read_generation(&self, name: &str) -> Result<u64> {
         if let Some(reply) = self.ask_for_generations(&["GENERATION", name]).await? {
             self.note_generation(name, reply.unsigned()?);
@@ -288,7 +281,6 @@ impl Storage {
     }
 
     /// The known users whose name once belonged to a deleted user.
-    #[doc(hidden)]
     pub fn recreated_users(&self) -> Vec<String> {
         let users = lock(&self.0.users).clone();
         let generations = lock(&self.0.generations);
@@ -327,7 +319,6 @@ impl Storage {
     }
 
     /// A user as the last call of [`Storage::users`] listed it.
-    #[doc(hidden)]
     pub fn known_user(&self, name: &str) -> Option<User> {
         lock(&self.0.users)
             .iter()
@@ -336,7 +327,6 @@ impl Storage {
     }
 
     /// Whether the secret that `user` logged in with is a token that is no longer valid.
-    #[doc(hidden)]
     pub async fn is_token_revoked(&self, user: &str, secret: &str) -> Result<bool> {
         self.0
             .leader
@@ -349,7 +339,6 @@ impl Storage {
     }
 
     /// Whether the user's ACL allows `sql.destroy`.
-    #[doc(hidden)]
     pub async fn may_drop_databases(&self, user: &str) -> Result<bool> {
         self.0
             .leader
@@ -418,7 +407,6 @@ impl Storage {
     /// Reports slow and traced statements, each as the fields of the engine's
     /// `telemetry::sql_statements`. Returns `slowlog-log-slower-than`, `trace-sample`, and 1 if
     /// spans are exported.
-    #[doc(hidden)]
     pub async fn report_statements(&self, fields: &[String]) -> Result<[i64; 3]> {
         let command = Args::of(&["GATEWAY", "SQL", "STATEMENTS"]);
         let reply = self
@@ -430,7 +418,6 @@ impl Storage {
 
     /// Publishes custom metrics of a database's functions. A key is whether the metric is a
     /// counter, and its name.
-    #[doc(hidden)]
     pub async fn report_custom_metrics(
         &self,
         database: &str,

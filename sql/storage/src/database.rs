@@ -137,7 +137,6 @@ impl Database {
 
     /// Estimates the size of the committed keys and values in a range, with index entries packed as
     /// they are stored. It needs feature level 6.
-    #[doc(hidden)]
     pub async fn stored_bytes(&self, range: &KeyRange) -> Result<u64> {
         let args = Args::default().arg(&range.start).arg(&range.end);
         self.call_count(range, &args.arg("BYTES")).await
@@ -158,7 +157,6 @@ impl Database {
 
     /// The newest keys and values at positions within a range, until they exceed `bytes_max`. It
     /// needs feature level 4.
-    #[doc(hidden)]
     pub async fn sample(
         &self,
         range: &KeyRange,
@@ -212,13 +210,11 @@ impl Database {
     }
 
     /// Whether every node of the cluster is at feature level 4.
-    #[doc(hidden)]
     pub fn is_level_4(&self) -> bool {
         self.0.level.load(Ordering::Relaxed) >= 4
     }
 
     /// The same for level 6.
-    #[doc(hidden)]
     pub fn is_level_6(&self) -> bool {
         self.0.level.load(Ordering::Relaxed) >= 6
     }

@@ -18,7 +18,6 @@ mod parts;
 mod place;
 mod range;
 mod resp;
-#[doc(hidden)]
 pub mod scram;
 #[cfg(test)]
 mod simulation;
@@ -31,27 +30,19 @@ mod write_buffer;
 
 pub use control::{Identity, Storage, TlsSettings, User};
 pub use database::Database;
-#[doc(hidden)]
 pub use database::Split;
 pub use link::Config;
-#[doc(hidden)]
 pub use place::Place;
 pub use range::KeyRange;
-#[doc(hidden)]
 pub use sorted_rows::SortedRows;
-#[doc(hidden)]
 pub use table_mode::TableMode;
-#[doc(hidden)]
 pub use transaction::{Assuming, Blocking, Found, KeyCounts, RangeVersion, ReadingAhead, Search};
 pub use transaction::{
     Isolation, LockMode, LockWait, Locked, Savepoint, Scan, ScanOptions, SequenceOptions,
     Transaction, View, is_stale_catalog,
 };
-#[doc(hidden)]
 pub use transaction::{LockedRow, Nested};
-#[doc(hidden)]
 pub use workers::Worker;
-#[doc(hidden)]
 pub use write_buffer::spill::KeySet;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};

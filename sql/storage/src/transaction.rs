@@ -339,7 +339,6 @@ impl Transaction {
     }
 
     /// Whether [`Transaction::finish_statement`] would succeed without a request.
-    #[doc(hidden)]
     pub fn is_statement_finished(&self) -> bool {
         let state = self.state();
         let is_checked = state.snapshot != 0 && state.check_catalog().is_ok();
@@ -356,7 +355,6 @@ impl Transaction {
 
     /// Declares that the statement reads at most one key in [`View::Statement`]. At READ COMMITTED
     /// it then needs no timestamp, and each request reads the newest data of its store.
-    #[doc(hidden)]
     pub fn expect_point_access(&self) {
         let mut state = self.state();
         state.is_point_access = state.isolation == Isolation::ReadCommitted;
@@ -364,7 +362,6 @@ impl Transaction {
 
     /// A point access needs no request just to check the catalog, if the transaction has guarded
     /// all definitions that it uses.
-    #[doc(hidden)]
     pub fn trust_catalog_if_guarded(&self, mut descriptors: impl Iterator<Item = Bytes>) {
         let state = &mut *self.state();
         state.is_catalog_checked |= state.check_catalog().is_ok()
@@ -380,7 +377,6 @@ impl Transaction {
     }
 
     /// Lets the commit change several stores even if a crash could keep only some of them.
-    #[doc(hidden)]
     pub fn allow_non_atomic_commit(&self) {
         self.state().allows_non_atomic_commit = true;
     }
@@ -403,19 +399,16 @@ impl Transaction {
 
     /// Announces that a row is about to be written under a new key. `from` is its old key, unless
     /// it is a new row.
-    #[doc(hidden)]
     pub fn place_row(&self, from: Option<&Bytes>, to: &Bytes) {
         self.state().writes.place_row(from, to);
     }
 
     /// Makes further writes count toward the limits of a statement and of its process.
-    #[doc(hidden)]
     pub fn limit_writes(&self, statement: &Memory) {
         self.state().writes.limit_statement(statement);
     }
 
     /// Whether publishing, committing or discarding the writes takes noticeable time.
-    #[doc(hidden)]
     pub fn is_large(&self) -> bool {
         self.state().writes.is_large()
     }
@@ -435,28 +428,24 @@ impl Transaction {
 
     /// Gives a range its first contents. It must have been [assumed
     /// empty](Transaction::assume_empty), and have no writes.
-    #[doc(hidden)]
     pub fn load(&self, range: KeyRange, rows: SortedRows) -> Result<()> {
         self.state().keys.written += rows.len() as u64;
         self.state().writes.load(range, rows)
     }
 
     /// The work so far, including what was rolled back.
-    #[doc(hidden)]
     pub fn key_counts(&self) -> KeyCounts {
         self.state().keys
     }
 
     /// Adds to the keys read. A cache calls this for the rows that it supplies instead of the
     /// engine.
-    #[doc(hidden)]
     pub fn count_reads(&self, keys: usize) {
         self.state().keys.read += keys as u64;
     }
 
     /// Changes when the engine restarts or fails over. It is known once the transaction has a
     /// snapshot.
-    #[doc(hidden)]
     pub fn epoch(&self) -> u64 {
         self.state().home.epoch
     }

@@ -61,7 +61,6 @@ fn check_user(stream: &UnixStream) -> io::Result<()> {
         .ok_or(io::ErrorKind::PermissionDenied.into())
 }
 
-#[doc(hidden)]
 impl Database {
     /// The worker that was recently beside a store.
     pub async fn worker(&self, place: Place) -> Result<Worker> {
@@ -78,7 +77,6 @@ impl Database {
     }
 }
 
-#[doc(hidden)]
 impl Storage {
     /// The socket on which this process's worker must listen.
     pub fn worker_socket(&self) -> String {

@@ -26,7 +26,6 @@ pub struct Dimension {
 
 /// An array with its dimensions. [`Datum::with_dimensions`] makes one.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct ShapedArray {
     /// In row-major order. They fill the dimensions.
     pub items: Arc<[Datum]>,

@@ -37,7 +37,6 @@ pub trait Env: Send + Sync {
     }
 
     /// Whether a printed value must read back as an equal one, unlike PostgreSQL's `tsquery`.
-    #[doc(hidden)]
     fn prints_exactly(&self) -> bool {
         false
     }

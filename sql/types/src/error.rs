@@ -82,20 +82,17 @@ impl Error {
 
     /// Whether it comes from [`Self::unsupported`]. PostgreSQL's own refusals, and errors that
     /// users raise, can have the same code.
-    #[doc(hidden)]
     pub fn is_missing_feature(&self) -> bool {
         self.0.is_missing_feature
     }
 
     /// Names the function that raises this error in PostgreSQL, for drivers that test for it.
-    #[doc(hidden)]
     pub fn with_routine(mut self, routine: &'static str) -> Self {
         self.0.routine = Some(routine);
         self
     }
 
     /// See [`Self::with_routine`].
-    #[doc(hidden)]
     pub fn routine(&self) -> Option<&'static str> {
         self.0.routine
     }

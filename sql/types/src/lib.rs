@@ -12,10 +12,7 @@ mod binary;
 mod bits;
 mod cast;
 mod charset;
-#[doc(hidden)]
 pub mod codec;
-#[doc(hidden)]
-pub mod compat;
 mod datetime;
 mod datum;
 mod env;
@@ -25,7 +22,6 @@ mod functions;
 mod geometry;
 mod hash;
 mod hstore;
-#[doc(hidden)]
 pub mod index;
 mod json;
 mod jsonpath;
@@ -42,7 +38,6 @@ mod partition_hash;
 mod quote;
 mod range;
 mod search;
-#[doc(hidden)]
 pub mod spill_file;
 pub mod sqlstate;
 mod tally;
@@ -54,16 +49,11 @@ mod user;
 mod vector;
 
 pub use cast::{CastContext, can_cast, cast_is_noop, cast_volatility, common_type};
-pub use compat::datum::{Datum, Field, cast, number_literal};
-pub use compat::encoding;
-pub use compat::env::Env;
-pub use compat::function::{Accumulator, Function, Rows, resolve_function, resolve_operator};
 pub use datetime::{Interval, TimeZone, now};
 pub use env::DefaultEnv;
 pub use error::{Error, ErrorFields, Result};
 pub use functions::{FunctionKind, Volatility, function_kind};
 pub use json::Json;
-#[doc(hidden)]
 pub use memory::{Budget, Memory};
 pub use numeric::Numeric;
 pub use quote::{parse_qualified_name, quote_ident, quote_literal};
@@ -71,7 +61,6 @@ pub use text::utf8;
 pub use types::{NO_TYPMOD, Type};
 
 /// What the SQL server uses. Its values have more variants than the released ones.
-#[doc(hidden)]
 pub mod internal {
     pub use crate::array::{ArrayBuffer, Dimension, ShapedArray};
     pub use crate::cast::{

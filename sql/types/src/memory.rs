@@ -96,7 +96,6 @@ impl Memory {
 
     /// Another counter of the same user and pool. It starts with `counted` bytes, which the pool
     /// has counted already.
-    #[doc(hidden)]
     pub fn sibling(&self, limit: usize, counted: usize) -> Self {
         Self {
             used: Arc::new(AtomicUsize::new(counted)),
@@ -107,7 +106,6 @@ impl Memory {
 
     /// A counter for a temporary file of this statement. Its bytes also count toward the user's
     /// share of the process's temporary files.
-    #[doc(hidden)]
     pub fn disk(&self, limit: usize) -> Self {
         let Some(account) = &self.account else {
             return Self::new(limit);
@@ -199,7 +197,6 @@ pub fn row_size(row: &[Datum]) -> usize {
 
 impl Budget {
     /// Reserves the size of a row.
-    #[doc(hidden)]
     pub fn charge_row(&mut self, row: &[Datum]) -> Result<()> {
         self.charge_bytes(row_size(row))
     }
@@ -213,7 +210,6 @@ impl Budget {
     }
 
     /// Releases the size of a row, or what is left of the reservation.
-    #[doc(hidden)]
     pub fn release_row(&mut self, row: &[Datum]) {
         if self.bytes > 0 {
             self.resize(self.bytes.saturating_sub(row_size(row)));
@@ -226,13 +222,11 @@ impl Budget {
     }
 
     /// The size of the reservation.
-    #[doc(hidden)]
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
     /// Sets the size without checking the limit.
-    #[doc(hidden)]
     pub fn resize(&mut self, bytes: usize) {
         match std::mem::replace(&mut self.bytes, bytes) {
             old if old < bytes => self.memory.grow(bytes - old),

@@ -9,7 +9,6 @@ use std::sync::{LazyLock, Mutex, PoisonError};
 const CUSTOM_CODES_MAX: usize = 100_000;
 
 /// The code for a condition name in any case, or for five digits and capital letters.
-#[doc(hidden)]
 pub fn lookup(condition: &str) -> Option<&'static str> {
     static CUSTOM: LazyLock<Mutex<HashSet<&'static str>>> = LazyLock::new(Mutex::default);
     if let Some((_, code)) = NAMED
@@ -31,26 +30,21 @@ pub fn lookup(condition: &str) -> Option<&'static str> {
 
 pub const SUCCESSFUL_COMPLETION: &str = "00000";
 pub const WARNING: &str = "01000";
-#[doc(hidden)]
 pub const NO_DATA: &str = "02000";
 pub const CONNECTION_EXCEPTION: &str = "08000";
 pub const CONNECTION_FAILURE: &str = "08006";
 pub const TRANSACTION_RESOLUTION_UNKNOWN: &str = "08007";
 pub const PROTOCOL_VIOLATION: &str = "08P01";
-#[doc(hidden)]
 pub const TRIGGERED_ACTION_EXCEPTION: &str = "09000";
 pub const FEATURE_NOT_SUPPORTED: &str = "0A000";
 pub const INVALID_GRANT_OPERATION: &str = "0LP01";
-#[doc(hidden)]
 pub const STACKED_DIAGNOSTICS_ACCESSED_WITHOUT_ACTIVE_HANDLER: &str = "0Z002";
-#[doc(hidden)]
 pub const CASE_NOT_FOUND: &str = "20000";
 pub const CARDINALITY_VIOLATION: &str = "21000";
 pub const DATA_EXCEPTION: &str = "22000";
 pub const STRING_DATA_RIGHT_TRUNCATION: &str = "22001";
 pub const NUMERIC_VALUE_OUT_OF_RANGE: &str = "22003";
 pub const NULL_VALUE_NOT_ALLOWED: &str = "22004";
-#[doc(hidden)]
 pub const ERROR_IN_ASSIGNMENT: &str = "22005";
 pub const INVALID_DATETIME_FORMAT: &str = "22007";
 pub const DATETIME_FIELD_OVERFLOW: &str = "22008";
@@ -71,46 +65,30 @@ pub const INVALID_ROW_COUNT_IN_RESULT_OFFSET_CLAUSE: &str = "2201X";
 pub const CHARACTER_NOT_IN_REPERTOIRE: &str = "22021";
 pub const INVALID_PARAMETER_VALUE: &str = "22023";
 pub const INVALID_ESCAPE_SEQUENCE: &str = "22025";
-#[doc(hidden)]
 pub const STRING_DATA_LENGTH_MISMATCH: &str = "22026";
 pub const ARRAY_SUBSCRIPT_ERROR: &str = "2202E";
-#[doc(hidden)]
 pub const INVALID_JSON_TEXT: &str = "22032";
-#[doc(hidden)]
 pub const INVALID_ARGUMENT_FOR_SQL_JSON_DATETIME_FUNCTION: &str = "22031";
-#[doc(hidden)]
 pub const INVALID_SQL_JSON_SUBSCRIPT: &str = "22033";
-#[doc(hidden)]
 pub const NON_NUMERIC_SQL_JSON_ITEM: &str = "22036";
-#[doc(hidden)]
 pub const SINGLETON_SQL_JSON_ITEM_REQUIRED: &str = "22038";
-#[doc(hidden)]
 pub const SQL_JSON_ARRAY_NOT_FOUND: &str = "22039";
-#[doc(hidden)]
 pub const SQL_JSON_MEMBER_NOT_FOUND: &str = "2203A";
-#[doc(hidden)]
 pub const SQL_JSON_NUMBER_NOT_FOUND: &str = "2203B";
-#[doc(hidden)]
 pub const SQL_JSON_OBJECT_NOT_FOUND: &str = "2203C";
-#[doc(hidden)]
 pub const INVALID_USE_OF_ESCAPE_CHARACTER: &str = "2200C";
 pub const INVALID_TEXT_REPRESENTATION: &str = "22P02";
 pub const INVALID_BINARY_REPRESENTATION: &str = "22P03";
 pub const BAD_COPY_FILE_FORMAT: &str = "22P04";
 pub const UNTRANSLATABLE_CHARACTER: &str = "22P05";
-#[doc(hidden)]
 pub const INTEGRITY_CONSTRAINT_VIOLATION: &str = "23000";
-#[doc(hidden)]
 pub const RESTRICT_VIOLATION: &str = "23001";
 pub const NOT_NULL_VIOLATION: &str = "23502";
 pub const FOREIGN_KEY_VIOLATION: &str = "23503";
 pub const UNIQUE_VIOLATION: &str = "23505";
 pub const CHECK_VIOLATION: &str = "23514";
-#[doc(hidden)]
 pub const EXCLUSION_VIOLATION: &str = "23P01";
-#[doc(hidden)]
 pub const INVALID_CURSOR_STATE: &str = "24000";
-#[doc(hidden)]
 pub const INVALID_TRANSACTION_STATE: &str = "25000";
 pub const ACTIVE_SQL_TRANSACTION: &str = "25001";
 pub const READ_ONLY_SQL_TRANSACTION: &str = "25006";
@@ -118,37 +96,27 @@ pub const NO_ACTIVE_SQL_TRANSACTION: &str = "25P01";
 pub const IN_FAILED_SQL_TRANSACTION: &str = "25P02";
 pub const IDLE_IN_TRANSACTION_SESSION_TIMEOUT: &str = "25P03";
 pub const INVALID_SQL_STATEMENT_NAME: &str = "26000";
-#[doc(hidden)]
 pub const TRIGGERED_DATA_CHANGE_VIOLATION: &str = "27000";
 pub const INVALID_AUTHORIZATION_SPECIFICATION: &str = "28000";
 pub const INVALID_PASSWORD: &str = "28P01";
 pub const DEPENDENT_OBJECTS_STILL_EXIST: &str = "2BP01";
-#[doc(hidden)]
 pub const INVALID_TRANSACTION_TERMINATION: &str = "2D000";
-#[doc(hidden)]
 pub const FUNCTION_EXECUTED_NO_RETURN_STATEMENT: &str = "2F005";
 pub const INVALID_CURSOR_NAME: &str = "34000";
-#[doc(hidden)]
 pub const EXTERNAL_ROUTINE_EXCEPTION: &str = "38000";
-#[doc(hidden)]
 pub const EXTERNAL_ROUTINE_INVOCATION_EXCEPTION: &str = "39000";
-#[doc(hidden)]
 pub const TRIGGER_PROTOCOL_VIOLATED: &str = "39P01";
 pub const INVALID_SAVEPOINT_SPECIFICATION: &str = "3B001";
 pub const INVALID_CATALOG_NAME: &str = "3D000";
 pub const INVALID_SCHEMA_NAME: &str = "3F000";
-#[doc(hidden)]
 pub const TRANSACTION_ROLLBACK: &str = "40000";
 pub const SERIALIZATION_FAILURE: &str = "40001";
 pub const DEADLOCK_DETECTED: &str = "40P01";
-#[doc(hidden)]
 pub const SYNTAX_ERROR_OR_ACCESS_RULE_VIOLATION: &str = "42000";
 pub const INSUFFICIENT_PRIVILEGE: &str = "42501";
 pub const SYNTAX_ERROR: &str = "42601";
 pub const INVALID_NAME: &str = "42602";
-#[doc(hidden)]
 pub const INVALID_COLUMN_DEFINITION: &str = "42611";
-#[doc(hidden)]
 pub const NAME_TOO_LONG: &str = "42622";
 pub const DUPLICATE_COLUMN: &str = "42701";
 pub const AMBIGUOUS_COLUMN: &str = "42702";
@@ -156,7 +124,6 @@ pub const UNDEFINED_COLUMN: &str = "42703";
 pub const UNDEFINED_OBJECT: &str = "42704";
 pub const DUPLICATE_OBJECT: &str = "42710";
 pub const DUPLICATE_ALIAS: &str = "42712";
-#[doc(hidden)]
 pub const DUPLICATE_FUNCTION: &str = "42723";
 pub const AMBIGUOUS_FUNCTION: &str = "42725";
 pub const GROUPING_ERROR: &str = "42803";
@@ -177,30 +144,21 @@ pub const DUPLICATE_TABLE: &str = "42P07";
 pub const AMBIGUOUS_PARAMETER: &str = "42P08";
 pub const AMBIGUOUS_ALIAS: &str = "42P09";
 pub const INVALID_COLUMN_REFERENCE: &str = "42P10";
-#[doc(hidden)]
 pub const INVALID_CURSOR_DEFINITION: &str = "42P11";
-#[doc(hidden)]
 pub const INVALID_FUNCTION_DEFINITION: &str = "42P13";
-#[doc(hidden)]
 pub const INVALID_SCHEMA_DEFINITION: &str = "42P15";
 pub const INVALID_TABLE_DEFINITION: &str = "42P16";
 pub const INVALID_OBJECT_DEFINITION: &str = "42P17";
 pub const INDETERMINATE_DATATYPE: &str = "42P18";
 pub const INVALID_RECURSION: &str = "42P19";
 pub const WINDOWING_ERROR: &str = "42P20";
-#[doc(hidden)]
 pub const COLLATION_MISMATCH: &str = "42P21";
-#[doc(hidden)]
 pub const INDETERMINATE_COLLATION: &str = "42P22";
-#[doc(hidden)]
 pub const WITH_CHECK_OPTION_VIOLATION: &str = "44000";
-#[doc(hidden)]
 pub const INSUFFICIENT_RESOURCES: &str = "53000";
-#[doc(hidden)]
 pub const DISK_FULL: &str = "53100";
 pub const OUT_OF_MEMORY: &str = "53200";
 pub const TOO_MANY_CONNECTIONS: &str = "53300";
-#[doc(hidden)]
 pub const CONFIGURATION_LIMIT_EXCEEDED: &str = "53400";
 pub const PROGRAM_LIMIT_EXCEEDED: &str = "54000";
 pub const STATEMENT_TOO_COMPLEX: &str = "54001";
@@ -210,24 +168,17 @@ pub const OBJECT_NOT_IN_PREREQUISITE_STATE: &str = "55000";
 pub const OBJECT_IN_USE: &str = "55006";
 pub const CANT_CHANGE_RUNTIME_PARAM: &str = "55P02";
 pub const LOCK_NOT_AVAILABLE: &str = "55P03";
-#[doc(hidden)]
 pub const OPERATOR_INTERVENTION: &str = "57000";
 pub const QUERY_CANCELED: &str = "57014";
 pub const ADMIN_SHUTDOWN: &str = "57P01";
 pub const CANNOT_CONNECT_NOW: &str = "57P03";
 pub const SYSTEM_ERROR: &str = "58000";
-#[doc(hidden)]
 pub const IO_ERROR: &str = "58030";
 pub const SNAPSHOT_TOO_OLD: &str = "72000";
-#[doc(hidden)]
 pub const PLPGSQL_ERROR: &str = "P0000";
-#[doc(hidden)]
 pub const RAISE_EXCEPTION: &str = "P0001";
-#[doc(hidden)]
 pub const NO_DATA_FOUND: &str = "P0002";
-#[doc(hidden)]
 pub const TOO_MANY_ROWS: &str = "P0003";
-#[doc(hidden)]
 pub const ASSERT_FAILURE: &str = "P0004";
 pub const INTERNAL_ERROR: &str = "XX000";
 pub const DATA_CORRUPTED: &str = "XX001";

@@ -14,11 +14,9 @@ const NEGATIVE_INFINITY: i64 = -3;
 /// The number and the sum of the values in each class. A finite numeric's class is its scale,
 /// because a sum has the largest scale among its present values. Other values are in class 0. A
 /// number is negative if more rows were removed than added.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 pub struct Tally(BTreeMap<i64, (i64, Datum)>);
 
-#[doc(hidden)]
 impl Function {
     /// Whether a [`Tally`] can compute this aggregate. Sums of floating-point numbers depend on the
     /// order of additions.

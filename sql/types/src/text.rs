@@ -123,7 +123,6 @@ impl Datum {
     }
 
     /// Text from which [`Datum::from_text`] gives an equal value, whatever the session's settings.
-    #[doc(hidden)]
     pub fn to_exact_text(&self, ty: Type) -> String {
         struct ExactEnv;
         impl Env for ExactEnv {

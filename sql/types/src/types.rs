@@ -76,17 +76,14 @@ macro_rules! types {
     ) => {
         /// A SQL data type, without its modifier.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-        #[non_exhaustive]
         pub enum Type {
             $(#[doc = concat!("`", $display, "`")] $variant,)*
             /// An array of any other type.
             Array(&'static Type),
             /// An enum, composite type, domain or range type.
-            #[doc(hidden)]
             User(UserType),
             /// The OID of a user-defined type or of an array of one, as a catalog record has it.
             /// Loading the catalog replaces it with the definition.
-            #[doc(hidden)]
             Unresolved(u32),
         }
 
@@ -107,7 +104,6 @@ macro_rules! types {
             }
 
             /// The name in `pg_type`, such as `int4` or `_int4`.
-            #[doc(hidden)]
             pub fn catalog_name(self) -> Cow<'static, str> {
                 match self {
                     $(Type::$variant => $name.into(),)*
@@ -296,7 +292,6 @@ impl Type {
     }
 
     /// The type of a range's bounds.
-    #[doc(hidden)]
     pub fn subtype(self) -> Option<Type> {
         RANGES
             .iter()
@@ -313,21 +308,18 @@ impl Type {
     }
 
     /// The type of a multirange's ranges.
-    #[doc(hidden)]
     pub fn member_range(self) -> Option<Type> {
         let found = RANGES.iter().find(|(.., multirange)| *multirange == self);
         found.map(|(range, ..)| *range)
     }
 
     /// The multirange type whose ranges are of this type.
-    #[doc(hidden)]
     pub fn multirange(self) -> Option<Type> {
         let found = RANGES.iter().find(|(range, ..)| *range == self);
         found.map(|(.., multirange)| *multirange)
     }
 
     /// Whether no column can have this type.
-    #[doc(hidden)]
     pub fn is_pseudo(self) -> bool {
         let ty = self.element().unwrap_or(self);
         matches!(ty.category(), Category::Pseudo | Category::Unknown)
@@ -335,19 +327,16 @@ impl Type {
     }
 
     /// Whether it stands for a type that each call of a function determines.
-    #[doc(hidden)]
     pub fn is_polymorphic(self) -> bool {
         (Type::AnyElement..=Type::AnyMultirange).contains(&self)
     }
 
     /// Whether it, or its element, belongs to an extension.
-    #[doc(hidden)]
     pub fn is_extension(self) -> bool {
         self.extension().is_some()
     }
 
     /// The extension to which it, or its element, belongs.
-    #[doc(hidden)]
     pub fn extension(self) -> Option<&'static str> {
         match self.element().unwrap_or(self) {
             Type::Citext => Some("citext"),
@@ -359,14 +348,12 @@ impl Type {
     }
 
     /// Whether release 0.2.0 lacks this built-in type, or its element.
-    #[doc(hidden)]
     pub fn needs_level_6(self) -> bool {
         let ty = self.element().unwrap_or(self);
         ty > Type::AnyCompatibleArray && !ty.is_user_defined()
     }
 
     /// Whether the first SQL storage format has this type.
-    #[doc(hidden)]
     pub fn is_in_first_format(self) -> bool {
         self.element().unwrap_or(self) <= Type::Record
     }
@@ -382,14 +369,12 @@ impl Type {
     }
 
     /// Whether a collation decides the order of it, or of its elements.
-    #[doc(hidden)]
     pub fn is_collatable(self) -> bool {
         let ty = self.base().element().unwrap_or(self).base();
         ty.is_string() || ty == Type::Citext
     }
 
     /// What separates the items of an array in its text.
-    #[doc(hidden)]
     pub fn delimiter(self) -> char {
         if self.element().unwrap_or(self).base() == Type::Box {
             ';'
@@ -422,7 +407,6 @@ impl Type {
     }
 
     /// Whether this is `oid` or one of its aliases.
-    #[doc(hidden)]
     pub fn is_oid(self) -> bool {
         matches!(
             self,
@@ -506,7 +490,6 @@ impl Type {
     }
 
     /// Adds the modifier to the name of an extension's type or array, which may be qualified.
-    #[doc(hidden)]
     pub fn add_modifier(self, name: &str, typmod: i32) -> String {
         let element = name.trim_end_matches("[]");
         match self.element().unwrap_or(self).decode_typmod(typmod) {
@@ -517,7 +500,6 @@ impl Type {
 
     /// The fields to which the modifier of an interval restricts it, if any, starting with the
     /// largest.
-    #[doc(hidden)]
     pub fn interval_fields(typmod: i32) -> Vec<&'static str> {
         let is_listed = |bit: i32| {
             typmod & INTERVAL_ALL_FIELDS != INTERVAL_ALL_FIELDS && typmod >> 16 & 1 << bit != 0
@@ -530,7 +512,6 @@ impl Type {
     }
 
     /// Resolves a name in `pg_type` with the modifiers that PostgreSQL's grammar gives it.
-    #[doc(hidden)]
     pub fn with_modifiers(name: &str, modifiers: &[i32]) -> Result<(Type, i32)> {
         match (Self::from_name(name), modifiers) {
             (Some(Type::Interval), &[fields @ 1..=0x7fff]) => {

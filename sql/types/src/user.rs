@@ -97,7 +97,6 @@ impl Hash for UserType {
     }
 }
 
-#[doc(hidden)]
 impl Type {
     /// The definition of this type or of its elements, if a user made it.
     #[inline]

@@ -2,8 +2,8 @@
 //! results against PostgreSQL.
 
 use rand::prelude::*;
-use sql_types::encoding::{decode_row, encode_key, encode_row, skip_value};
-use sql_types::{
+use sql_types::codec::{decode_row, encode_key, encode_row, skip_value};
+use sql_types::internal::{
     Datum, DefaultEnv, Result, TimeZone, Type, parse_qualified_name, resolve_function, sqlstate,
 };
 

@@ -32,7 +32,6 @@ use crate::run::Execution;
 use crate::{Resources, codec};
 
 /// How many tasks a process runs at once. Each may take a thread.
-#[doc(hidden)]
 pub const QUERY_TASKS_MAX: usize = 256;
 /// A cancelled query resets all its streams at once, which HTTP/2 would otherwise treat as abuse.
 const RESETS_MAX: usize = 1 << 16;

@@ -1,15 +1,14 @@
 //! Runs files of SQL statements with their expected plans and results, without any other process.
 //!
 //! Each file gets an empty database. `format` describes the files, `runner` passes their statements
-//! to real sessions, and `engine` serves the real stores to those sessions. `released` and
-//! `type_lifetimes` use the same stores for what a file cannot show.
+//! to real sessions, and `engine` serves the real stores to those sessions. `type_lifetimes` uses
+//! the same stores for what a file cannot show.
 
 // Proving that a session's future is `Send` follows every call down to the socket.
 #![recursion_limit = "256"]
 
 mod engine;
 mod format;
-mod released;
 mod runner;
 mod type_lifetimes;
 

@@ -132,7 +132,6 @@ impl Catalog {
     }
 
     /// The locale of the database.
-    #[doc(hidden)]
     pub fn locale(&self) -> &Arc<Locale> {
         &self.locale
     }

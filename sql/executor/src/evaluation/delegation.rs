@@ -42,7 +42,6 @@ pub struct Scheme {
     bounds: Vec<(PartitionBound, Place)>,
 }
 
-#[doc(hidden)]
 impl Context {
     /// The engine.
     pub fn storage(&self) -> &Storage {
@@ -138,7 +137,6 @@ impl Context {
     }
 }
 
-#[doc(hidden)]
 impl Instance {
     /// The engine.
     pub fn storage(&self) -> &Storage {

@@ -132,7 +132,6 @@ impl Instance {
 
 impl super::Context {
     /// The locale of any database.
-    #[doc(hidden)]
     pub async fn locale_of(&self, database: Oid) -> Result<Locale> {
         self.session().instance.locale(database).await
     }

@@ -16,7 +16,6 @@ use serde::{Deserialize, Serialize};
 use sql_syntax::ast;
 use sql_types::internal::{Env, Error, Result, quote_ident};
 
-#[doc(hidden)]
 pub use self::bounds::{Purpose, of_partition_bounds};
 use crate::binder::notes::{Notes, Qualifier};
 use crate::internal::{Access, Catalog};

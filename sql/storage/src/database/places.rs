@@ -10,7 +10,6 @@ use sql_types::Result;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-#[doc(hidden)]
 impl Database {
     /// Adds a store, whatever becomes of the caller's transaction. That must change the catalog. It
     /// needs feature level 4.

@@ -22,7 +22,6 @@ const CHECK_WAIT: Duration = Duration::from_secs(1);
 const RECHECK_DELAY: Duration = Duration::from_secs(5);
 
 /// Transactions that committed in two stores, and that only one still has.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Split {
     /// The store that has lost them.
@@ -61,7 +60,6 @@ struct Counts {
 #[derive(PartialEq, Eq)]
 struct Ledgers(BTreeMap<(Place, Place), Counts>);
 
-#[doc(hidden)]
 impl Database {
     /// The splits that this process has found. The result is the same allocation until they change.
     pub async fn known_splits(&self) -> Option<Arc<[Split]>> {

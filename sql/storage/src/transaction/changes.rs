@@ -27,7 +27,6 @@ pub struct RangeVersion {
 
 impl RangeVersion {
     /// Whether it is known to be the older of the two.
-    #[doc(hidden)]
     pub fn precedes(self, other: Self) -> bool {
         self.epoch == other.epoch && self.revision < other.revision
     }
@@ -37,7 +36,6 @@ impl Transaction {
     /// The version of one table's range in the snapshot and, if they are known, the keys in which
     /// it may differ from `other`. It counts as a read of the whole range, and needs feature
     /// level 4.
-    #[doc(hidden)]
     pub async fn changed_keys(
         &self,
         range: &KeyRange,
@@ -75,7 +73,6 @@ impl Drop for HistoryPin {
     }
 }
 
-#[doc(hidden)]
 impl Transaction {
     /// Reverts [`Transaction::assume_empty`] for a table or index that other transactions are to
     /// fill. This one must not have written to it.

@@ -56,7 +56,6 @@ impl Transaction {
 
     /// Like [`Transaction::commit`], but rolls back if `check` fails while a large transaction is
     /// still being sent.
-    #[doc(hidden)]
     pub async fn commit_unless(&self, check: &(dyn Fn() -> Result<()> + Sync)) -> Result<()> {
         self.finish_statement().await?;
         let hook = self.open_state()?.writes.take_hook();
@@ -108,7 +107,6 @@ impl Transaction {
 
     /// Like [`Transaction::change_catalog`]. The commit first runs `hook`, which may read, lock and
     /// write.
-    #[doc(hidden)]
     pub fn change_catalog_with(&self, hook: CommitHook) {
         self.change_catalog();
         self.state()

@@ -69,14 +69,12 @@ impl Transaction {
     }
 
     /// Whether a lock request is unanswered.
-    #[doc(hidden)]
     pub fn is_waiting_for_lock(&self) -> bool {
         self.0.locking.try_lock().is_err()
     }
 
     /// Whether the engine has restarted or failed over since it granted this transaction's locks,
     /// as far as this process has learned.
-    #[doc(hidden)]
     pub fn has_lost_locks(&self) -> bool {
         self.0.database.epoch() != self.state().home.epoch
     }
@@ -116,7 +114,6 @@ impl Transaction {
 
     /// Waits for each key in its own mode, in key order. Two such requests cannot deadlock with
     /// each other.
-    #[doc(hidden)]
     pub async fn lock_each(&self, locks: BTreeMap<Bytes, LockMode>) -> Result<()> {
         let (keys, modes): (Vec<_>, Vec<_>) = locks.into_iter().unzip();
         let policy = Policy::Key(LockWait::Block);

@@ -23,7 +23,6 @@ struct EnclosingSnapshot {
     pin: u64,
 }
 
-#[doc(hidden)]
 impl Transaction {
     /// Starts a nested statement. At READ COMMITTED it can get a snapshot of its own. The enclosing
     /// one must have [finished](Self::finish_statement) its checks.

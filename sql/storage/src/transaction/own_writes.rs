@@ -7,7 +7,6 @@ use bytes::Bytes;
 use sql_types::Result;
 use std::collections::BTreeSet;
 
-#[doc(hidden)]
 impl Transaction {
     /// What the transaction has last written to a key. The inner `None` is a deletion.
     pub fn own_write(&self, key: &[u8]) -> Option<Option<Bytes>> {

@@ -47,7 +47,6 @@ struct Results {
 
 impl Transaction {
     /// Programs are on unless this turns them off.
-    #[doc(hidden)]
     pub fn set_programs(&self, are_on: bool) {
         self.state().avoids_programs = !are_on;
     }

@@ -48,7 +48,6 @@ struct Page {
     pin: (Database, u64),
 }
 
-#[doc(hidden)]
 impl Transaction {
     /// Until the result is dropped, a read of one key may come from an earlier statement's scan.
     /// The statement must read nothing else, and change nothing.

@@ -6,7 +6,6 @@ use crate::{Database, KeyRange, Place, View};
 use bytes::Bytes;
 use sql_types::{Error, Result, sqlstate};
 
-#[doc(hidden)]
 impl Transaction {
     /// A transaction that keeps the statement's snapshot and a copy of the published writes, and
     /// cannot write.
@@ -111,7 +110,6 @@ impl Transaction {
     }
 }
 
-#[doc(hidden)]
 impl Database {
     /// A transaction that reads another process's snapshot, and cannot write.
     pub fn reader_at(&self, (timestamp, catalog_version): (u64, u64)) -> Transaction {

@@ -15,7 +15,6 @@ type Page = Vec<(Bytes, Bytes)>;
 const OWN_PAGE_BYTES: usize = 256 << 10;
 
 /// Keys and values in one buffer.
-#[doc(hidden)]
 pub struct PackedPage(Bytes);
 
 impl PackedPage {
@@ -104,7 +103,6 @@ impl Transaction {
 
     /// Like [`Transaction::get`], without the transaction's own writes. A serializable commit does
     /// not depend on these keys.
-    #[doc(hidden)]
     pub async fn get_committed(&self, keys: &[Bytes], view: View) -> Result<Vec<Option<Bytes>>> {
         self.count_reads(keys.len());
         let mut values = Vec::with_capacity(keys.len());
@@ -126,7 +124,6 @@ impl Transaction {
     }
 
     /// Whether a serializable transaction depends on the key's value in its snapshot.
-    #[doc(hidden)]
     pub fn has_read(&self, key: &[u8]) -> bool {
         self.state().reads.contains(key)
     }
@@ -156,7 +153,6 @@ impl Transaction {
     }
 
     /// Scans the snapshot without the transaction's own writes.
-    #[doc(hidden)]
     pub fn scan_committed(&self, range: KeyRange) -> Scan {
         Scan {
             sees_own_writes: false,
@@ -179,7 +175,6 @@ impl Scan {
     }
 
     /// Like [`Scan::next_page`], for a caller that only borrows the rows.
-    #[doc(hidden)]
     pub async fn next_packed_page(&mut self) -> Result<Option<PackedPage>> {
         self.transaction.take_guards().await?;
         while self.remaining.start < self.remaining.end {

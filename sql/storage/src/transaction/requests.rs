@@ -27,7 +27,6 @@ impl Drop for Blocking<'_> {
 impl Transaction {
     /// Until the result is dropped, requests with quick replies block the calling thread, which
     /// must serve no other task. They are then cheaper, but no longer overlap.
-    #[doc(hidden)]
     pub fn block_thread(&self) -> Blocking<'_> {
         Blocking {
             transaction: self,

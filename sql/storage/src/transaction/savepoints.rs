@@ -35,7 +35,6 @@ impl Transaction {
     }
 
     /// Marks the point after which [`Transaction::release_locks`] releases.
-    #[doc(hidden)]
     pub fn lock_mark(&self) -> u64 {
         let mut state = self.state();
         state.savepoints += 1;
@@ -44,7 +43,6 @@ impl Transaction {
 
     /// Releases the locks taken since the mark. What was written under them must have been
     /// discarded.
-    #[doc(hidden)]
     pub async fn release_locks(&self, mark: u64) -> Result<()> {
         let unreleased = {
             let mut state = self.state();

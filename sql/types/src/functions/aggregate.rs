@@ -49,7 +49,6 @@ pub struct Accumulator {
 
 /// The result of a [reducible](Function::is_reducible) aggregate for some adjacent rows, before its
 /// final step. The default has no rows.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 pub struct Partial {
     count: i64,
@@ -57,7 +56,6 @@ pub struct Partial {
 }
 
 /// The rows that `EXCLUDE` removes from a window frame.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum FrameExclusion {
     /// None.
@@ -105,7 +103,6 @@ impl Function {
     }
 }
 
-#[doc(hidden)]
 impl Function {
     /// Whether this is an aggregate with a state of fixed size, which [`Self::partial`] and
     /// [`Self::combine`] can compute.

@@ -68,7 +68,6 @@ pub fn signatures_named(name: &str) -> Vec<(Signature, Option<&'static str>)> {
     found
 }
 
-#[doc(hidden)]
 impl Function {
     /// The declaration of a built-in function that this call uses.
     pub fn signature(&self) -> Signature {

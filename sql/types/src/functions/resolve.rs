@@ -472,7 +472,6 @@ impl Parameter {
 
 impl Type {
     /// What this declared type means in a call whose polymorphic parameters stand for `element`.
-    #[doc(hidden)]
     pub fn instantiate(self, element: Option<Type>) -> Result<Type> {
         if self.is_polymorphic() {
             Parameter::from(self).concrete(element)

@@ -100,7 +100,6 @@ impl Numeric {
     }
 
     /// `digits / 10^scale`
-    #[doc(hidden)]
     pub fn from_scaled(digits: i128, scale: u8) -> Self {
         Finite(Arc::new(BigDecimal::new(
             i64::try_from(digits).map_or_else(|_| digits.into(), BigInt::from),
@@ -109,7 +108,6 @@ impl Numeric {
     }
 
     /// The arguments of [`Self::from_scaled`], if they are small.
-    #[doc(hidden)]
     pub fn as_scaled(&self) -> Option<(i64, u8)> {
         let (digits, scale) = self.finite()?.as_bigint_and_scale();
         Some((digits.to_i64()?, scale.try_into().ok()?))
@@ -117,7 +115,6 @@ impl Numeric {
 
     /// The digits of two small values at the larger of their scales, and that scale. Their sum
     /// cannot overflow.
-    #[doc(hidden)]
     #[inline]
     pub fn align((a, scale_a): (i64, u8), (b, scale_b): (i64, u8)) -> Option<(i128, i128, u8)> {
         let shifted = |digits: i64, places: u8| {

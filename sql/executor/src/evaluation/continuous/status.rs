@@ -8,7 +8,6 @@ use super::{Maintainers, positions};
 use crate::evaluation::Context;
 
 /// How far a continuous view is behind the statement's snapshot.
-#[doc(hidden)]
 pub struct ViewStatus {
     /// The view.
     pub view: Oid,

@@ -28,7 +28,6 @@ pub struct StoredRows {
     pub is_committed: bool,
 }
 
-#[doc(hidden)]
 impl StoredRows {
     /// Cuts a page into the batches for [`Context::plain_rows`].
     pub fn batches<'p, 'r>(page: &'p [StoredRow<'r>]) -> impl Iterator<Item = &'p [StoredRow<'r>]> {
@@ -36,7 +35,6 @@ impl StoredRows {
     }
 }
 
-#[doc(hidden)]
 impl Context {
     /// Some rows of the snapshot in their plain form, with the large values that are wanted. Only a
     /// row that has any is copied.

@@ -162,7 +162,6 @@ impl Scan {
 }
 
 /// For the optimizer.
-#[doc(hidden)]
 impl Scan {
     /// Whether the rows come in the requested order.
     pub fn is_ordered(&self) -> bool {

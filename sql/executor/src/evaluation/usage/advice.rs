@@ -184,7 +184,6 @@ impl Proposal {
     }
 }
 
-#[doc(hidden)]
 impl Context {
     /// Reports a finished scan. `filter` reads the table's row. A join that read a table to match
     /// few of its rows passes a comparison of each join key with a constant, and the number of rows

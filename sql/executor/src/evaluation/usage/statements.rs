@@ -206,7 +206,6 @@ impl Drop for RowCounter {
     }
 }
 
-#[doc(hidden)]
 impl Context {
     /// The statements that this process has run. Those of other roles have no text, unless the user
     /// may monitor them.

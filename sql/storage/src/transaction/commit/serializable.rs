@@ -53,7 +53,6 @@ impl Transaction {
     /// Gives a read-only serializable transaction a snapshot with which its commit cannot fail, as
     /// `DEFERRABLE` asks. It is validated beforehand, as if it had read everything. Any concurrent
     /// transaction that could have made it fail then fails instead.
-    #[doc(hidden)]
     pub async fn take_safe_snapshot(&self) -> Result<()> {
         let has_snapshot = self.state().catalog_version.is_some();
         if has_snapshot || !self.detects_pivots() {

@@ -24,7 +24,6 @@ impl Transaction {
     /// Like [`Transaction::guard`], on the descriptor's [mirror](Place::mirror). DDL locks all
     /// mirrors, so one guard is enough, and a second could deadlock with it. The last store named
     /// before the request applies.
-    #[doc(hidden)]
     pub fn guard_in(&self, mut place: Place, key: Bytes) {
         let state = &mut *self.state();
         // Where the weaker lock is held, the stronger one goes ahead of any DDL that waits for it.
@@ -37,7 +36,6 @@ impl Transaction {
     }
 
     /// Like [`Transaction::guard_in`], for a statement that locks rows and does not write them.
-    #[doc(hidden)]
     pub fn guard_for_locking_in(&self, place: Place, key: Bytes) {
         let state = &mut *self.state();
         if state.held_guards.contains_key(&key) {
@@ -52,14 +50,12 @@ impl Transaction {
     }
 
     /// Whether the table's guard is one of [`Transaction::guard_for_locking_in`].
-    #[doc(hidden)]
     pub fn is_guarded_for_locking(&self, key: &Bytes) -> bool {
         self.state().locker_guards.contains_key(key)
     }
 
     /// Above READ COMMITTED, a guard fails if its descriptor has changed since the snapshot. With
     /// this, it does so only if `is_harmless` returns false. That must not use this transaction.
-    #[doc(hidden)]
     pub fn check_changed_guards_with(
         &self,
         is_harmless: impl Fn(Bytes) -> BoxFuture<'static, Result<bool>> + Send + Sync + 'static,
@@ -68,7 +64,6 @@ impl Transaction {
     }
 
     /// Like [`Transaction::lock_keys`], in a table mode.
-    #[doc(hidden)]
     pub async fn lock_descriptors(
         &self,
         keys: &[Bytes],
@@ -87,7 +82,6 @@ impl Transaction {
     }
 
     /// Like [`Transaction::lock_tables`], in a table mode.
-    #[doc(hidden)]
     pub async fn lock_tables_in(
         &self,
         keys: &[Bytes],
@@ -105,7 +99,6 @@ impl Transaction {
     }
 
     /// The descriptors on which [`Transaction::guard`] holds a lock.
-    #[doc(hidden)]
     pub fn guarded_keys(&self) -> Vec<Bytes> {
         self.state().held_guards.keys().cloned().collect()
     }

@@ -22,7 +22,6 @@ impl Transaction {
     /// Locks those of the keys that are free, in order to add them. For one that is in use, it only
     /// waits until no transaction is removing it. Before feature level 4, every key is locked in
     /// the `fallback` mode.
-    #[doc(hidden)]
     pub async fn lock_new_keys(&self, keys: &[Bytes], fallback: LockMode) -> Result<Vec<Locked>> {
         if self.assume_absent(keys)? {
             return Ok(self.with_own_writes(keys, vec![KeyReply::default(); keys.len()]));
@@ -39,7 +38,6 @@ impl Transaction {
     /// A shortcut for [`Transaction::lock_new_keys`]. It locks the keys of an index together, as a
     /// *run*, if they are distinct and no other key lies among them, as in a load in key order.
     /// Those keys are free, and are removed from the list.
-    #[doc(hidden)]
     pub async fn lock_vacant_keys(&self, keys: &mut Vec<Bytes>) -> Result<()> {
         let is_assuming = self.state().assumptions.is_some();
         if keys.len() < RUN_KEYS_MIN || !self.0.database.is_level_4() || is_assuming {

@@ -52,7 +52,6 @@ pub(super) struct KeyReply {
 impl Transaction {
     /// Locks and reads the keys to which foreign keys refer. As in PostgreSQL, that does not wait
     /// behind a request that is itself waiting for such locks.
-    #[doc(hidden)]
     pub async fn lock_referenced_keys(&self, keys: &[Bytes]) -> Result<Vec<Locked>> {
         let policy = if self.0.database.is_level_6() {
             Policy::Reference

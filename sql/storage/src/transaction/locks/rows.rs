@@ -51,7 +51,6 @@ impl Transaction {
     /// gone or skipped is `None` and is not locked. The whole result is `None` if the engine cannot
     /// tell whether a row was deleted or moved.
     /// Above READ COMMITTED, it fails if a row changed after the snapshot.
-    #[doc(hidden)]
     pub async fn follow_rows(
         &self,
         keys: &[Bytes],

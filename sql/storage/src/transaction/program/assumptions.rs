@@ -49,7 +49,6 @@ pub(in crate::transaction) struct Drawn {
     count: u64,
 }
 
-#[doc(hidden)]
 impl Transaction {
     /// `None` if the statement must not make assumptions.
     pub fn start_assuming(&self) -> Option<Assuming> {

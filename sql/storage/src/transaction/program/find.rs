@@ -36,7 +36,6 @@ pub struct Found {
     pub rows: Option<Page>,
 }
 
-#[doc(hidden)]
 impl Transaction {
     /// The most keys of a [`Search`].
     pub const FOUND_KEYS_MAX: usize = PIPELINED_KEYS_MAX;
