@@ -9,15 +9,15 @@
 
 use std::sync::Arc;
 
-use sql_executor::internal::Estimate;
+use sql_executor::Estimate;
 use sql_planner::binder::type_by_oid;
-use sql_planner::internal::{
+use sql_planner::metadata::Table;
+use sql_planner::{
     AggregateCall, Catalog, Comparison, Expr, ExprKind, FrameBound, FrameUnits, JoinKind, SetKind,
     SortKey, TableScan, WindowCall,
 };
-use sql_planner::metadata::Table;
 use sql_types::codec::{decode_value, encode_value};
-use sql_types::internal::{
+use sql_types::{
     Datum, Dimension, Error, Field, FrameExclusion, Function, FunctionKind, Result, Type,
     Volatility, sqlstate,
 };
@@ -495,7 +495,7 @@ impl Wire for Function {
 
 #[cfg(test)]
 mod tests {
-    use sql_types::internal::{TypeArena, resolve_function};
+    use sql_types::{TypeArena, resolve_function};
 
     use super::*;
 

@@ -3,8 +3,8 @@
 use std::collections::HashMap;
 
 use serde_json::Value;
-use sql_executor::internal::{PlanNode, Scan, expr_text, row_width, sort_key_text};
-use sql_planner::internal::{AggregateCall, ColumnId, Comparison, Expr, JoinKind, Node, SortKey};
+use sql_executor::{PlanNode, Scan, expr_text, row_width, sort_key_text};
+use sql_planner::{AggregateCall, ColumnId, Comparison, Expr, JoinKind, Node, SortKey};
 use sql_types::quote_ident;
 
 use crate::batch::Column;

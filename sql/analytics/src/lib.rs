@@ -26,13 +26,12 @@ use std::time::Instant;
 
 use async_trait::async_trait;
 use futures::{StreamExt, TryStreamExt, stream};
-use sql_executor::internal::{
+use sql_executor::{
     Context, ExplainOptions, Instance, PlanNode, PlanReport, QueryEngine, RowStream,
 };
-pub use sql_planner::STACK_SIZE;
-use sql_planner::internal::{OutputColumn, Query};
 use sql_planner::metadata::{Oid, Table, TableKind};
-use sql_types::internal::{Datum, Result};
+use sql_planner::{OutputColumn, Query};
+use sql_types::{Datum, Result};
 use tokio::sync::Semaphore;
 
 use crate::cache::ColumnCache;
@@ -100,7 +99,7 @@ impl Analytics {
         context: &Arc<Context>,
         is_measured: bool,
     ) -> Result<(Tree, Arc<Execution>)> {
-        sql_executor::internal::leave_io_thread().await;
+        sql_executor::leave_io_thread().await;
         let execution = Arc::new(Execution::new(context.clone(), self.0.clone(), is_measured));
         let mut plan = optimizer::optimize(&query.plan, &execution).await?;
         if execution.tuning.round_trip {

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use sql_executor::internal::Estimate;
-use sql_planner::internal::{
+use sql_executor::Estimate;
+use sql_planner::locking::{Recheck, TableLock};
+use sql_planner::{
     AggregateCall, ColumnId, Expr, ExprKind, FrameBound, JoinKind, Plan, SetKind, SortKey,
     TableScan, WindowCall,
 };
-use sql_planner::locking::{Recheck, TableLock};
 
 use crate::batch::Column;
 use crate::rewrite::Columns;

@@ -107,7 +107,7 @@ impl Run {
 mod tests {
     use futures::TryStreamExt;
     use futures::executor::block_on;
-    use sql_types::internal::{Datum, Type};
+    use sql_types::{Datum, Type};
     use sql_types::{Memory, sqlstate};
 
     use super::*;

@@ -1,7 +1,7 @@
 //! The session's settings for the optimizer and its operators. None of them changes a result, so an
 //! invalid value is not an error.
 
-use sql_executor::internal::Context;
+use sql_executor::Context;
 
 /// Less would spill every batch.
 const WORK_BYTES_MIN: usize = 64 << 10;

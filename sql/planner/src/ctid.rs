@@ -1,8 +1,8 @@
 //! Expressions for the system column `ctid`.
 
-use sql_types::internal::{Result, Type, resolve_function};
+use sql_types::{Result, Type, resolve_function};
 
-use crate::internal::{Expr, ExprKind};
+use crate::{Expr, ExprKind};
 
 const CONSTRUCTOR: &str = "ctid_of_row";
 

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use sql_types::internal::{Error, Function};
+use sql_types::{Error, Function};
 
-use crate::internal::{Assignment, Bound, Expr};
 use crate::metadata::Table;
+use crate::{Assignment, Bound, Expr};
 
 /// A bound statement with its further effects.
 pub struct Program {
@@ -19,7 +19,7 @@ pub struct Program {
     /// Set for `CALL`: the procedure, and the positions of its output arguments in the statement.
     pub call: Option<(Function, Vec<usize>)>,
     /// For `UPDATE` and `DELETE`, the same statement on each table that inherits from the target.
-    pub heirs: Vec<crate::internal::BoundStatement>,
+    pub heirs: Vec<crate::BoundStatement>,
 }
 
 /// A policy or a view's check option.

@@ -5,10 +5,10 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use sql_types::internal::{Datum, Env, Error, Field, Function, Result, cast, sqlstate};
+use sql_types::{Datum, Env, Error, Field, Function, Result, cast, sqlstate};
 
 use crate::expr::performs_io;
-use crate::internal::{Comparison, Expr, ExprKind, Query, Subquery, SubqueryCache};
+use crate::{Comparison, Expr, ExprKind, Query, Subquery, SubqueryCache};
 
 /// The most memory that the operands of one array, row or function may take together.
 const MAX_OPERAND_BYTES: usize = 512 << 20;

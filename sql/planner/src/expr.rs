@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use sql_syntax::ast::Location;
-use sql_types::internal::{
+use sql_types::{
     Datum, Function, FunctionKind, NO_TYPMOD, Type, Volatility, cast_is_noop, cast_volatility,
 };
 
@@ -507,7 +507,7 @@ impl Expr {
     }
 }
 
-/// Whether a function is evaluated by [`crate::internal::Runtime::call`].
+/// Whether a function is evaluated by [`crate::Runtime::call`].
 pub(crate) fn performs_io(function: &Function) -> bool {
     function.volatility == Volatility::Volatile
         && matches!(

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 pub use sql_syntax::ast::LockStrength;
-use sql_types::internal::{Datum, Type};
+use sql_types::{Datum, Type};
 
-use crate::internal::{
+use crate::{
     ColumnId, Expr, ExprKind, JoinKind, LockWait, Node, Plan, Query, SubqueryKind, TableScan,
 };
 

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use sql_types::internal::{Datum, NO_TYPMOD, Type};
+use sql_types::{Datum, NO_TYPMOD, Type};
 
 /// An object identifier.
 pub type Oid = u32;
@@ -115,7 +115,7 @@ pub struct Column {
     pub comment: Option<String>,
     /// Its `COLLATE` clause. It needs feature level 6.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub collation: Option<sql_types::internal::Collation>,
+    pub collation: Option<sql_types::Collation>,
     /// The value in the rows that were stored before the column was added, in the form of
     /// [`Type::to_stored`]. The table's record lists these values apart from the columns.
     #[serde(skip)]

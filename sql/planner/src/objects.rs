@@ -11,9 +11,8 @@ mod set;
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use sql_types::codec;
-use sql_types::internal::{
-    CastContext, Collation, Datum, Dictionary, Mapping, Result, Type, TypeArena, Volatility,
+use sql_types::{
+    CastContext, Collation, Datum, Dictionary, Mapping, Result, Type, TypeArena, Volatility, codec,
 };
 
 pub use self::builtin::{Builtin, BuiltinKind, SYSTEM_OWNER};

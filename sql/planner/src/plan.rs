@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use sql_types::internal::{Datum, FrameExclusion, Function, Type};
+use sql_types::{Datum, FrameExclusion, Function, Type};
 
 use crate::expr::{ColumnId, Expr};
 use crate::locking::TableLock;

@@ -6,12 +6,10 @@
 
 use std::ops::BitOr;
 
-use sql_types::internal::{Function, Volatility};
+use sql_types::{Function, Volatility};
 
 use crate::effects::{Merge, RowCheck};
-use crate::internal::{
-    Assignment, BoundStatement, Expr, ExprKind, InsertSource, Node, Plan, Target,
-};
+use crate::{Assignment, BoundStatement, Expr, ExprKind, InsertSource, Node, Plan, Target};
 
 /// The volatile built-in functions whose calls affect neither each other nor anything else.
 const INDEPENDENT_FUNCTIONS: [&str; 9] = [

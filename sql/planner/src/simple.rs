@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use crate::internal::{AggregateCall, Expr, Node, OutputColumn, Plan, Query, SortKey};
 use crate::locking::TableLock;
 use crate::metadata::{Table, TableKind};
+use crate::{AggregateCall, Expr, Node, OutputColumn, Plan, Query, SortKey};
 
 /// A query over at most one stored table. Its expressions read the table's row.
 #[derive(Clone, Debug, Default)]
@@ -22,9 +22,9 @@ pub struct SimpleSelect {
     pub distinct: bool,
     /// The locking clause.
     pub lock: Option<TableLock>,
-    /// A constant for [`crate::internal::row_count`].
+    /// A constant for [`crate::row_count`].
     pub limit: Option<Expr>,
-    /// A constant for [`crate::internal::row_count`].
+    /// A constant for [`crate::row_count`].
     pub offset: Option<Expr>,
     /// The select list.
     pub output: Vec<Expr>,

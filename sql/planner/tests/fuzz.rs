@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use rand::prelude::*;
 use sql_planner::binder::{bind, bind_view, define_view};
-use sql_planner::internal::{BoundStatement, Catalog};
 use sql_planner::metadata::{Column, Oid, Table, TableKind, View};
+use sql_planner::{BoundStatement, Catalog};
 use sql_syntax::ast::Node;
-use sql_types::internal::{DefaultEnv, Result, Type, TypeArena};
+use sql_types::{DefaultEnv, Result, Type, TypeArena};
 
 const CORPUS: &str = include_str!("../../../ci/sql/queries/compared.sql");
 

@@ -19,9 +19,7 @@ use pgwire::messages::response::{
 use pgwire::messages::startup::ParameterStatus;
 use results::Formats;
 use rewind::Rewind;
-use sql_executor::internal::{
-    Events, Outcome, Parsed, Status, leave_io_thread, return_to_io_thread,
-};
+use sql_executor::{Events, Outcome, Parsed, Status, leave_io_thread, return_to_io_thread};
 use sql_types::{Budget, Error, Result, sqlstate};
 use std::panic::AssertUnwindSafe;
 use std::time::Instant;

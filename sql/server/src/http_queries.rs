@@ -6,7 +6,7 @@ use crate::connection::row_tag;
 use crate::server::{Client, Server};
 use crate::startup::may_contain_token;
 use serde::{Deserialize, Serialize};
-use sql_executor::internal::{Outcome, Parsed, Status, leave_io_thread, with_offloading};
+use sql_executor::{Outcome, Parsed, Status, leave_io_thread, with_offloading};
 use sql_storage::Identity;
 use sql_types::{Error, Result, sqlstate};
 use std::io;

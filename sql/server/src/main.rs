@@ -169,7 +169,7 @@ async fn accept(listener: TcpListener, server: Arc<Server>, balancer: Balancer) 
         let server = server.clone();
         // A socket is polled by the runtime that has registered it.
         let unregistered = stream.into_std();
-        balancer.spawn(sql_executor::internal::with_offloading(async move {
+        balancer.spawn(sql_executor::with_offloading(async move {
             let Ok(stream) = unregistered.and_then(TcpStream::from_std) else {
                 return;
             };

@@ -26,7 +26,7 @@ impl Runtimes {
                 .worker_threads(1)
                 .max_blocking_threads(blocking_threads_max)
                 .thread_name("sql")
-                .thread_stack_size(sql_analytics::STACK_SIZE)
+                .thread_stack_size(sql_planner::STACK_SIZE)
                 .enable_all()
                 .build()
         };

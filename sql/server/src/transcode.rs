@@ -1,7 +1,7 @@
 //! Converts messages for a client whose encoding is not UTF-8. No other connection runs this code.
 
 use bytes::{Buf, BufMut};
-use sql_types::internal::{Charset, Error, Result, Type, utf8};
+use sql_types::{Charset, Error, Result, Type, utf8};
 
 use crate::wire::{Body, violation};
 

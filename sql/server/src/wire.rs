@@ -4,8 +4,8 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use pgwire::messages::Message;
 use pgwire::messages::response::{ErrorResponse, NoticeResponse};
-use sql_executor::internal::Session;
-use sql_types::internal::{Charset, Datum, DefaultEnv, Env, Error, Result, Type, sqlstate, utf8};
+use sql_executor::Session;
+use sql_types::{Charset, Datum, DefaultEnv, Env, Error, Result, Type, sqlstate, utf8};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};

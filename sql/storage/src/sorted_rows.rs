@@ -6,8 +6,7 @@ use crate::write_buffer::spill::{
     Merge, Run, SegmentFile, Source, Span, Write, resident_bytes_max,
 };
 use bytes::Bytes;
-use sql_types::Memory;
-use sql_types::internal::{Env, Result, sort_interruptibly};
+use sql_types::{Env, Memory, Result, sort_interruptibly};
 use std::sync::Arc;
 
 /// All keys share the identifier of their table or index.

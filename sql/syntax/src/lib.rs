@@ -4,7 +4,6 @@
 //! the clauses that are implemented, and reading any other fails with its name, so no clause can be
 //! ignored by accident.
 
-
 pub mod ast;
 mod database;
 mod decode;

@@ -9,9 +9,9 @@ use std::sync::Arc;
 
 pub use self::buffer::ArrayBuffer;
 use crate::error::{ensure, error};
-use crate::internal::{Datum, Env, Error, Result, Type};
 use crate::limits::check_size;
 use crate::text::needs_quotes;
+use crate::{Datum, Env, Error, Result, Type};
 
 pub(crate) const DIMENSIONS_MAX: usize = 6;
 

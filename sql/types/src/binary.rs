@@ -8,11 +8,10 @@ use crate::datetime::{DAY, check_date, check_timestamp};
 use crate::error::{ensure, error};
 use crate::format::Format;
 use crate::geometry::{Point, Rectangle, coordinates, point};
-use crate::internal::{Datum, DefaultEnv, Interval, Numeric, Result, Type, utf8};
 use crate::network::Network;
 use crate::range::{self, Bound};
 use crate::search::{Query, Vector};
-use crate::{bits, hstore, multirange};
+use crate::{Datum, DefaultEnv, Interval, Numeric, Result, Type, bits, hstore, multirange, utf8};
 
 const JSONB_VERSION: u8 = 1;
 const NULL_LENGTH: i32 = -1;

@@ -1,7 +1,7 @@
 //! Bit strings. A value is its text, a string of `0` and `1`, which also sorts correctly.
 
 use crate::error::{ensure, error};
-use crate::internal::{Datum, Result, Type};
+use crate::{Datum, Result, Type};
 
 /// Reads binary digits, or hexadecimal ones after `x`.
 pub(crate) fn parse(text: &str) -> Result<Datum> {

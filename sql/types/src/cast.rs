@@ -3,10 +3,12 @@
 use crate::datetime::{self, DAY, HOUR, MINUTE, SECOND, ZonedTime};
 use crate::error::{ensure, error};
 use crate::geometry::{Rectangle, point};
-use crate::internal::{Datum, Env, Interval, Json, Numeric, Result, TimeZone, Type, Volatility};
 use crate::network::Network;
 use crate::types::Category;
-use crate::{array, bits, mac, money, multirange, vector};
+use crate::{
+    Datum, Env, Interval, Json, Numeric, Result, TimeZone, Type, Volatility, array, bits, mac,
+    money, multirange, vector,
+};
 
 /// Where a cast is applied. Each context also allows the casts of those before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -338,7 +340,7 @@ pub fn cast(value: Datum, from: Type, to: Type, env: &dyn Env) -> Result<Datum> 
     })
 }
 
-fn cast_row(fields: &[crate::internal::Field], to: Type, env: &dyn Env) -> Result<Datum> {
+fn cast_row(fields: &[crate::Field], to: Type, env: &dyn Env) -> Result<Datum> {
     let attributes = Vec::from_iter(to.attributes().into_iter().flatten());
     let mismatch = |detail: String| {
         error!(CANNOT_COERCE, "cannot cast type record to {to}").with_detail(detail)

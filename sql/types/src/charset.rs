@@ -2,8 +2,8 @@
 
 use encoding_rs::Encoding;
 
+use crate::Result;
 use crate::error::error;
-use crate::internal::Result;
 
 /// PostgreSQL's number and names, and the label in the Encoding Standard. A client that claims
 /// `SQL_ASCII` gets no conversion.

@@ -15,8 +15,8 @@ use bigdecimal::num_bigint::{BigInt, Sign};
 
 pub use self::borrowed::{Borrowed, encode_scaled_key, take_borrowed};
 use crate::error::error;
-use crate::internal::{Datum, Error, Interval, Json, Letters, Numeric, Result};
 use crate::limits::check_depth;
+use crate::{Datum, Error, Interval, Json, Letters, Numeric, Result};
 
 mod tag {
     // No payload.

@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
-use crate::internal::{
+use crate::{
     DateStyle, Datum, Dictionary, Error, Function, IntervalStyle, Letters, Mapping, Result,
     TimeZone, now,
 };

@@ -1,7 +1,7 @@
 //! The text and binary formats of the types whose values borrow another type's [`Datum`] variant.
 
 use crate::binary::Reader;
-use crate::internal::{Datum, Env, Result, Type};
+use crate::{Datum, Env, Result, Type};
 
 /// `print` and `send` fail only for a value of another type.
 pub(crate) struct Format {

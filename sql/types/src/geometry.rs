@@ -2,8 +2,8 @@
 //! followed by its lower left one.
 
 use crate::error::ensure;
-use crate::internal::{Datum, Result, Type};
 use crate::text::{format_float, invalid_input, parse_float};
+use crate::{Datum, Result, Type};
 
 /// Most comparisons of coordinates ignore a difference up to this, as in PostgreSQL.
 pub(crate) const EPSILON: f64 = 1e-6;

@@ -3,8 +3,8 @@
 //!
 //! The algorithm is Bob Jenkins's public-domain lookup3, with PostgreSQL's initial state.
 
+use crate::Datum;
 use crate::codec::encode_key;
-use crate::internal::Datum;
 
 /// Equal to PostgreSQL's hash for booleans, integers, strings, bytes, UUIDs, dates and times.
 pub(crate) fn hash(value: &Datum, seed: u64) -> u64 {

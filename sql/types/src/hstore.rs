@@ -2,7 +2,7 @@
 //! the same order.
 
 use crate::error::{ensure, error};
-use crate::internal::{Datum, Dimension, Json, Result, Type};
+use crate::{Datum, Dimension, Json, Result, Type};
 
 /// Of several pairs with one key, the first counts.
 pub(crate) fn build(pairs: impl IntoIterator<Item = (String, Option<String>)>) -> Datum {

@@ -3,9 +3,6 @@
 //! Every scalar in the SQL server is typed and evaluated here, whichever engine runs the query.
 //! Values, result types and SQLSTATEs are those of PostgreSQL 15 with UTF-8
 //! encoding; `ci/sql/scalars.py` compares them.
-//!
-//! The crate root has the released API. The server imports from `internal`, and `compat` converts
-//! between the two.
 
 mod array;
 mod binary;
@@ -48,50 +45,29 @@ mod types;
 mod user;
 mod vector;
 
-pub use cast::{CastContext, can_cast, cast_is_noop, cast_volatility, common_type};
-pub use datetime::{Interval, TimeZone, now};
-pub use env::DefaultEnv;
-pub use error::{Error, ErrorFields, Result};
-pub use functions::{FunctionKind, Volatility, function_kind};
-pub use json::Json;
-pub use memory::{Budget, Memory};
-pub use numeric::Numeric;
-pub use quote::{parse_qualified_name, quote_ident, quote_literal};
-pub use text::utf8;
-pub use types::{NO_TYPMOD, Type};
-
-/// What the SQL server uses. Its values have more variants than the released ones.
-pub mod internal {
-    pub use crate::array::{ArrayBuffer, Dimension, ShapedArray};
-    pub use crate::cast::{
-        CastContext, can_cast, cast, cast_is_noop, cast_volatility, common_type,
-    };
-    pub use crate::charset::Charset;
-    pub use crate::datetime::{DateStyle, Interval, IntervalStyle, TimeZone, now};
-    pub use crate::datum::{Datum, Field};
-    pub use crate::env::{DefaultEnv, Env, OutputStyle, sort_interruptibly};
-    pub use crate::error::{Error, ErrorFields, Result};
-    pub use crate::functions::{
-        ANY_OID, Accumulator, EXTENSIONS, FrameExclusion, Function, FunctionKind, Partial,
-        Resolution, Rows, SPREAD_CALL, Signature, Volatility, choose_user_operator,
-        extension_signatures, function_kind, resolve_call, resolve_function, resolve_operator,
-        resolve_procedure, resolve_spread, resolve_symbol, signatures, signatures_named,
-        type_category,
-    };
-    pub use crate::json::Json;
-    pub use crate::limits::MAX_VALUE_BYTES;
-    pub use crate::locale::{Collation, Letters, Locale};
-    pub use crate::memory::{Budget, Memory, MemoryPool, row_size};
-    pub use crate::numeric::Numeric;
-    pub use crate::partition_hash::{
-        is_hashed_as_released, partition_hash, released_partition_hash,
-    };
-    pub use crate::quote::{parse_qualified_name, quote_ident, quote_literal};
-    pub use crate::search::{BuiltinConfiguration, Dictionary, Language, Mapping, TokenType};
-    pub use crate::sqlstate;
-    pub use crate::tally::Tally;
-    pub use crate::text::{number_literal, utf8};
-    pub use crate::types::{NO_TYPMOD, Type};
-    pub use crate::user::{ARRAY_OID_OFFSET, Attribute, Labels, TypeArena, UserKind, UserType};
-    pub use crate::vector::elements as vector_elements;
-}
+pub use crate::array::{ArrayBuffer, Dimension, ShapedArray};
+pub use crate::cast::{CastContext, can_cast, cast, cast_is_noop, cast_volatility, common_type};
+pub use crate::charset::Charset;
+pub use crate::datetime::{DateStyle, Interval, IntervalStyle, TimeZone, now};
+pub use crate::datum::{Datum, Field};
+pub use crate::env::{DefaultEnv, Env, OutputStyle, sort_interruptibly};
+pub use crate::error::{Error, ErrorFields, Result};
+pub use crate::functions::{
+    ANY_OID, Accumulator, EXTENSIONS, FrameExclusion, Function, FunctionKind, Partial, Resolution,
+    Rows, SPREAD_CALL, Signature, Volatility, choose_user_operator, extension_signatures,
+    function_kind, resolve_call, resolve_function, resolve_operator, resolve_procedure,
+    resolve_spread, resolve_symbol, signatures, signatures_named, type_category,
+};
+pub use crate::json::Json;
+pub use crate::limits::MAX_VALUE_BYTES;
+pub use crate::locale::{Collation, Letters, Locale};
+pub use crate::memory::{Budget, Memory, MemoryPool, row_size};
+pub use crate::numeric::Numeric;
+pub use crate::partition_hash::{is_hashed_as_released, partition_hash, released_partition_hash};
+pub use crate::quote::{parse_qualified_name, quote_ident, quote_literal};
+pub use crate::search::{BuiltinConfiguration, Dictionary, Language, Mapping, TokenType};
+pub use crate::tally::Tally;
+pub use crate::text::{number_literal, utf8};
+pub use crate::types::{NO_TYPMOD, Type};
+pub use crate::user::{ARRAY_OID_OFFSET, Attribute, Labels, TypeArena, UserKind, UserType};
+pub use crate::vector::elements as vector_elements;

@@ -1,9 +1,8 @@
 //! Size limits of values. Functions whose output can be much larger than their input check before
 //! they allocate.
 
-use crate::Result;
 use crate::error::ensure;
-use crate::internal::Datum;
+use crate::{Datum, Result};
 
 /// Bytes of memory in one computed value, or in what a function needs to compute it.
 pub const MAX_VALUE_BYTES: usize = 64 << 20;

@@ -2,8 +2,8 @@
 
 use crate::error::error;
 use crate::format::Format;
-use crate::internal::{Datum, Env, Result, Type};
 use crate::text::invalid_input;
+use crate::{Datum, Env, Result, Type};
 
 /// What EUI-64 puts in the middle of a six-byte address.
 const FILLER: [u8; 2] = [0xff, 0xfe];

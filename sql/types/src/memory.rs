@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 
 use crate::error::{ensure, error};
-use crate::internal::{Datum, Error, Result};
+use crate::{Datum, Error, Result};
 
 /// What a counter may hold even when the process is at its limit, so that small statements and
 /// `ROLLBACK` keep working.

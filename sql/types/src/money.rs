@@ -3,8 +3,8 @@
 use crate::cast::check_finite;
 use crate::error::error;
 use crate::format::Format;
-use crate::internal::{Datum, Numeric, Result, Type};
 use crate::text::invalid_input;
+use crate::{Datum, Numeric, Result, Type};
 
 pub(crate) const FORMAT: Format = Format {
     parse: |text, _| parse(text),

@@ -2,9 +2,9 @@
 //! adjacent.
 
 use crate::error::error;
-use crate::internal::{Datum, Env, Result, Type};
 use crate::range::{self, Bound, bounds};
 use crate::text::split_field;
+use crate::{Datum, Env, Result, Type};
 
 pub(crate) type Span = [Bound; 2];
 

@@ -4,8 +4,8 @@
 use std::net::{Ipv4Addr, Ipv6Addr};
 
 use crate::error::{ensure, error};
-use crate::internal::{Datum, Result, Type};
 use crate::text::invalid_input;
+use crate::{Datum, Result, Type};
 
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) struct Network {

@@ -4,9 +4,9 @@
 use crate::binary::{numeric_words, range_flags};
 use crate::datetime::ZonedTime;
 use crate::hash::{hash, hash_bytes};
-use crate::internal::{Datum, Json, Letters, Numeric, Type};
 use crate::network::Network;
 use crate::range::bounds;
+use crate::{Datum, Json, Letters, Numeric, Type};
 
 const SEED: u64 = 0x7A5B_2236_7996_DCFD;
 /// What a `jsonb` container mixes into the hash, in each half.

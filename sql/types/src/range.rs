@@ -4,8 +4,8 @@
 use crate::cast::fit_integer;
 use crate::datetime::check_date;
 use crate::error::{ensure, error};
-use crate::internal::{Datum, Env, Result, Type};
 use crate::text::{quote_field, split_field};
+use crate::{Datum, Env, Result, Type};
 
 /// A place on the line of values. Bounds compare as those places do, whichever end of a range they
 /// are.

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use crate::error::{ensure, error};
-use crate::internal::{Datum, DefaultEnv, Function, Numeric, Result, Type};
+use crate::{Datum, DefaultEnv, Function, Numeric, Result, Type};
 
 // The classes of the special numerics. They are stored.
 const NAN: i64 = -1;

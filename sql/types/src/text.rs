@@ -7,11 +7,13 @@ use std::str::FromStr;
 use crate::cast::fit_integer;
 use crate::error::{ensure, error};
 use crate::format::Format;
-use crate::internal::{Datum, Env, Error, Interval, Json, Numeric, Result, TimeZone, Type};
 use crate::limits::truncate_name;
 use crate::network::Network;
 use crate::search::{BuiltinConfiguration, Dictionary, Query, Vector};
-use crate::{array, datetime, json, multirange, range};
+use crate::{
+    Datum, Env, Error, Interval, Json, Numeric, Result, TimeZone, Type, array, datetime, json,
+    multirange, range,
+};
 
 pub(crate) fn invalid_input(ty: Type, text: &str) -> Error {
     error!(

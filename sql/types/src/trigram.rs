@@ -1,8 +1,8 @@
 //! The trigrams of `pg_trgm`. Words consist of letters and digits.
 
 use crate::hash::legacy_crc32;
-use crate::internal::{Datum, Env, Letters, Result, Type};
 use crate::limits::check_size;
+use crate::{Datum, Env, Letters, Result, Type};
 
 pub(crate) type Trigram = [u8; 3];
 
@@ -12,8 +12,7 @@ pub(crate) fn threshold(env: &dyn Env, measure: &str) -> Result<f64> {
         &[format!("pg_trgm.{measure}_threshold").into()],
     )?;
     Ok(
-        if let Datum::Float(value) = crate::internal::cast(setting, Type::Text, Type::Float4, env)?
-        {
+        if let Datum::Float(value) = crate::cast(setting, Type::Text, Type::Float4, env)? {
             value
         } else {
             0.0

@@ -14,7 +14,7 @@ pub use self::arena::TypeArena;
 pub use self::slots::UserType;
 use crate::codec::record::citext_field;
 use crate::error::error;
-use crate::internal::{Datum, Field, NO_TYPMOD, Result, Type};
+use crate::{Datum, Field, NO_TYPMOD, Result, Type};
 
 /// The OID of an array type is that of its user-defined element plus this.
 pub const ARRAY_OID_OFFSET: u32 = 1 << 30;

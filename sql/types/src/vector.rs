@@ -6,8 +6,8 @@ use half::f16;
 use crate::binary::Reader;
 use crate::error::{ensure, error};
 use crate::format::Format;
-use crate::internal::{Datum, Env, Result, Type, cast};
 use crate::text::{format_float, invalid_input};
+use crate::{Datum, Env, Result, Type, cast};
 
 const DIMENSIONS_MAX: usize = 16_000;
 const SIGN_BIT: u32 = 1 << 31;

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use sql_types::internal::{Attribute, Datum, DefaultEnv, NO_TYPMOD, Type, TypeArena, UserKind};
+use sql_types::{Attribute, Datum, DefaultEnv, NO_TYPMOD, Type, TypeArena, UserKind};
 
 fn mood(labels: &[(&str, f64)]) -> Type {
     TypeArena::permanent().define(

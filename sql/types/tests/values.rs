@@ -3,7 +3,7 @@
 
 use rand::prelude::*;
 use sql_types::codec::{decode_row, encode_key, encode_row, skip_value};
-use sql_types::internal::{
+use sql_types::{
     Datum, DefaultEnv, Result, TimeZone, Type, parse_qualified_name, resolve_function, sqlstate,
 };
 

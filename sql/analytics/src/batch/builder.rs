@@ -9,7 +9,7 @@ use arrow::array::{
 };
 use arrow::datatypes::{DataType, Float64Type, Int64Type};
 use sql_types::codec::{Borrowed, decode_value, encode_value, take_borrowed};
-use sql_types::internal::{Datum, Numeric, Type};
+use sql_types::{Datum, Numeric, Type};
 
 use super::decimal::{self, Scaled};
 use crate::error::Result;

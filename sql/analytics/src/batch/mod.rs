@@ -15,7 +15,7 @@ use arrow::buffer::BooleanBuffer;
 use arrow::compute::{FilterBuilder, concat, take};
 use arrow::datatypes::{DataType, Field, Schema, SchemaRef};
 use futures::{StreamExt, TryStreamExt};
-use sql_executor::internal::Row;
+use sql_executor::Row;
 use sql_planner::ColumnId;
 use sql_types::Type;
 

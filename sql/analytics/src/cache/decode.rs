@@ -1,9 +1,9 @@
 //! Turns stored rows into arrays.
 
-use sql_executor::internal::Context;
+use sql_executor::Context;
 use sql_planner::metadata::Table;
 use sql_types::codec::{decode_value, skip_value};
-use sql_types::internal::{Datum, Type};
+use sql_types::{Datum, Type};
 
 use super::column_type;
 use crate::batch::{Batch, Builder};

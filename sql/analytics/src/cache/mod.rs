@@ -12,11 +12,10 @@ use std::sync::{Arc, Mutex, Once, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use sql_executor::internal::{Context, StoredRows};
+use sql_executor::{Context, StoredRows};
 use sql_planner::metadata::{Oid, Table};
-use sql_planner::{Budget, Memory};
 use sql_storage::{Database, Isolation, KeyRange, RangeVersion};
-use sql_types::internal::{Type, TypeArena};
+use sql_types::{Budget, Memory, Type, TypeArena};
 
 use crate::batch::Batch;
 use crate::lock;

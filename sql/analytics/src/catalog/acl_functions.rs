@@ -1,10 +1,10 @@
 //! `has_*_privilege` and `pg_has_role`: whether a role has any privilege of a comma-separated list.
 
-use sql_executor::internal::Context;
+use sql_executor::Context;
 use sql_planner::acl::{self, AccessList, PUBLIC};
 use sql_planner::metadata::{Oid, Privilege};
 use sql_planner::objects::{Builtin, BuiltinKind};
-use sql_types::internal::{ARRAY_OID_OFFSET, Datum, Error, Result, Type, sqlstate};
+use sql_types::{ARRAY_OID_OFFSET, Datum, Error, Result, Type, sqlstate};
 
 use super::routines::LANGUAGES;
 use super::{builtin_privileges, names, object, privileges, relation};

@@ -1,7 +1,7 @@
 //! The views of this node's sessions and their locks.
 
-use sql_executor::internal::{Activity, Context, HeldLock, NamedStatement, Row, Status};
-use sql_types::internal::{Datum, Type};
+use sql_executor::{Activity, Context, HeldLock, NamedStatement, Row, Status};
+use sql_types::{Datum, Type};
 
 use super::names::user_oid;
 use super::{Declaration, Source};

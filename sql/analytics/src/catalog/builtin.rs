@@ -11,12 +11,12 @@ use std::collections::{BTreeMap, HashSet};
 use std::ops::Range;
 use std::sync::LazyLock;
 
-use sql_executor::internal::Row;
+use sql_executor::Row;
 use sql_planner::metadata::Oid;
 use sql_planner::objects::Object;
 use sql_syntax::KeywordKind;
 use sql_types::index::hash_term;
-use sql_types::internal::{Collation, Datum, Type};
+use sql_types::{Collation, Datum, Type};
 
 use super::{Declaration, Selection, Source, SystemTable, array, names, routines};
 

@@ -1,11 +1,11 @@
 //! Shows the privileges on built-in objects and parameters. An object whose privileges are the
 //! initial ones has no access list.
 
-use sql_executor::internal::{Context, Row};
+use sql_executor::{Context, Row};
 use sql_planner::acl::AccessList;
 use sql_planner::metadata::{Oid, Table};
 use sql_planner::objects::{Builtin, BuiltinKind, SYSTEM_OWNER};
-use sql_types::internal::{Datum, Type};
+use sql_types::{Datum, Type};
 
 use super::builtin::{self, PG_PROC, PG_TABLESPACE, PG_TYPE};
 use super::names::{BOOTSTRAP_USER, schema_oid};

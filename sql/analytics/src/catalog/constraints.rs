@@ -1,6 +1,6 @@
 //! The catalog of the constraints of tables and domains.
 
-use sql_executor::internal::{Context, Row};
+use sql_executor::{Context, Row};
 use sql_planner::metadata::{Constraint, ConstraintKind, Oid, Table};
 use sql_planner::objects::Object;
 

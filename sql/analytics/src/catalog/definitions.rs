@@ -1,15 +1,15 @@
 //! The SQL text of expressions, indexes, constraints and views.
 
-use sql_executor::internal::Context;
+use sql_executor::Context;
 use sql_planner::binder::bind_stored;
 use sql_planner::definition::{self, Style};
-use sql_planner::internal::{Expr, ExprKind};
 use sql_planner::metadata::{
     Column, Constraint, ConstraintKind, ForeignKey, Index, IndexKey, IndexValue, ReferentialAction,
     Table,
 };
 use sql_planner::objects::{Deferral, IndexOptions};
-use sql_types::internal::{Collation, quote_ident};
+use sql_planner::{Expr, ExprKind};
+use sql_types::{Collation, quote_ident};
 
 use super::names;
 

@@ -1,7 +1,7 @@
 //! The catalogs that refer to objects of every kind: dependencies and comments. `pg_dump` orders
 //! its output by the dependencies.
 
-use sql_executor::internal::{Context, Row, object_references};
+use sql_executor::{Context, Row, object_references};
 use sql_planner::binder::grouped_tables;
 use sql_planner::definition;
 use sql_planner::metadata::{ConstraintKind, IndexValue, Oid, Table};

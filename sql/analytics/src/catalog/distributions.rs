@@ -1,8 +1,8 @@
 //! `pg_stats`: what the optimizer's samples show about the columns that the user may read.
 
-use sql_executor::internal::{Context, Row};
+use sql_executor::{Context, Row};
 use sql_planner::metadata::{Privilege, Table, TableKind};
-use sql_types::internal::{Datum, Result};
+use sql_types::{Datum, Result};
 
 use super::search::Selection;
 use super::{Declaration, Source, optional_array};

@@ -3,12 +3,12 @@
 
 use std::sync::Arc;
 
-use sql_executor::internal::{Context, Property};
+use sql_executor::{Context, Property};
 use sql_planner::binder::find_search_object;
 use sql_planner::metadata::{IndexKey, Oid, Table, TableKind};
 use sql_planner::objects::{Event, Object, RoutineKind, Timing, entries_visited};
 use sql_syntax::ast::Names;
-use sql_types::internal::{
+use sql_types::{
     Datum, Error, Result, TokenType, Type, parse_qualified_name, quote_ident, sqlstate,
 };
 
@@ -91,7 +91,7 @@ pub(crate) fn call(name: &str, args: &[Datum], context: &Context) -> Result<Datu
             }
         }
         ("pg_available_extensions", []) => array(
-            sql_types::internal::EXTENSIONS
+            sql_types::EXTENSIONS
                 .into_iter()
                 .chain([("plpgsql", "1.0")])
                 .map(|(name, version)| array(row![name, version, Datum::Null])),

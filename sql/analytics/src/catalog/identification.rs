@@ -1,10 +1,10 @@
 //! Names the object that a row of `pg_depend` refers to, for `pg_describe_object` and
 //! `pg_identify_object`.
 
-use sql_executor::internal::Context;
+use sql_executor::Context;
 use sql_planner::metadata::{Oid, TableKind};
 use sql_planner::objects::RoutineKind;
-use sql_types::internal::{Datum, quote_ident};
+use sql_types::{Datum, quote_ident};
 
 use super::builtin::{PG_PROC, PG_TYPE};
 use super::constraints::{self, PG_CONSTRAINT};

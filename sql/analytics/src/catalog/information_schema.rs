@@ -1,13 +1,13 @@
 //! The standard views. They list the relations on which the user has some privilege.
 
-use sql_executor::internal::{Context, Property, Row};
+use sql_executor::{Context, Property, Row};
 use sql_planner::acl::Entry;
 use sql_planner::binder::is_updatable;
 use sql_planner::metadata::{
     Column, Constraint, ConstraintKind, FIRST_USER_OID, Identity, Privilege, Table, TableKind,
 };
 use sql_planner::objects::{Event, Language, Object, RoutineKind, Trigger};
-use sql_types::internal::{Datum, NO_TYPMOD, Type};
+use sql_types::{Datum, NO_TYPMOD, Type};
 
 use super::names::{BOOTSTRAP_USER, SYSTEM_SCHEMAS};
 use super::privileges::{self, PUBLIC, TABLE_PRIVILEGES};

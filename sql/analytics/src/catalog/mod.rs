@@ -6,13 +6,13 @@
 
 /// Builds a row from values that convert to [`Datum`].
 macro_rules! row {
-    ($($value:expr),* $(,)?) => { vec![$(sql_types::internal::Datum::from($value)),*] };
+    ($($value:expr),* $(,)?) => { vec![$(sql_types::Datum::from($value)),*] };
 }
 
 /// Builds pairs of a column name and a value, for [`builtin::derive`].
 macro_rules! fields {
     ($($name:ident: $value:expr),* $(,)?) => {
-        [$((stringify!($name), sql_types::internal::Datum::from($value))),*]
+        [$((stringify!($name), sql_types::Datum::from($value))),*]
     };
 }
 
@@ -49,11 +49,11 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock, OnceLock};
 
 use futures::future::BoxFuture;
-use sql_executor::internal::{Context, Row};
-use sql_planner::internal::Expr;
+use sql_executor::{Context, Row};
+use sql_planner::Expr;
 use sql_planner::metadata::{Column, Oid, Table, TableKind, View};
 use sql_planner::objects::Object;
-use sql_types::internal::{Datum, DefaultEnv, Error, Result, Type, quote_ident, quote_literal};
+use sql_types::{Datum, DefaultEnv, Error, Result, Type, quote_ident, quote_literal};
 
 pub(crate) use self::functions::call;
 use self::search::{Key, Selection};

@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::{Mutex, PoisonError};
 
-use sql_executor::internal::Context;
+use sql_executor::Context;
+use sql_planner::Catalog as _;
 use sql_planner::binder::{bind_type, find_collation};
-use sql_planner::internal::Catalog as _;
 use sql_planner::metadata::{Oid, Table};
 use sql_planner::objects::{Definition, Object, Routine};
 use sql_syntax::ast::{Names, Node, TypeName};
-use sql_types::internal::{
+use sql_types::{
     ARRAY_OID_OFFSET, Datum, Error, Result, Type, parse_qualified_name, quote_ident, sqlstate,
 };
 

@@ -1,10 +1,10 @@
 //! Catalogs of partitioned tables, and the SQL text of their keys and bounds.
 
-use sql_executor::internal::{Context, Row, inherited_constraint, inherited_index};
+use sql_executor::{Context, Row, inherited_constraint, inherited_index};
 use sql_planner::definition::{Purpose, of_partition_bounds};
 use sql_planner::metadata::{Constraint, Index, Oid, Table};
 use sql_planner::objects::{Constant, PartitionBound, RangeLimit, Strategy};
-use sql_types::internal::{Datum, Result, Type};
+use sql_types::{Datum, Result, Type};
 
 use super::builtin::{self, BTREE};
 use super::relations::{key_column, key_expressions};

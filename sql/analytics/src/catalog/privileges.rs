@@ -1,6 +1,6 @@
 //! The text of access lists, whose items have the form `grantee=privileges/grantor`.
 
-use sql_executor::internal::{Context, Row};
+use sql_executor::{Context, Row};
 use sql_planner::acl::{AccessList, Entry};
 pub(super) use sql_planner::acl::{PUBLIC, TABLE_PRIVILEGES};
 use sql_planner::metadata::Oid;
@@ -9,7 +9,7 @@ use sql_planner::metadata::Privilege::{
     Temporary, Trigger, Truncate, Update, Usage,
 };
 use sql_planner::objects::{Builtin, Definition, Object};
-use sql_types::internal::{Datum, Error, Result, sqlstate};
+use sql_types::{Datum, Error, Result, sqlstate};
 
 use super::{array, builtin_privileges, names, optional_array};
 

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::collections::HashMap;
 
-use sql_executor::internal::{Context, Property, Row};
+use sql_executor::{Context, Property, Row};
 use sql_planner::metadata::{
     Column, ConstraintKind, Identity, Index, IndexKey, IndexValue, Oid, Table, TableKind,
 };
@@ -456,7 +456,7 @@ fn index_row(context: &Context, table: &Table, index: &Index) -> Row {
         )),
         !options.exclusion.is_empty(),
         options.deferral.is_none(),
-        sql_executor::internal::is_valid_index(context.catalog(), table, index),
+        sql_executor::is_valid_index(context.catalog(), table, index),
         array(all.iter().map(|key| key.column().map_or(0, ordinal))),
         array(keys().enumerate().map(|(part, (key, ty))| {
             let of_column = key

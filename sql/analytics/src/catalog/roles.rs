@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use sql_executor::internal::{Context, Defaults, LoginLimits, PREDEFINED_ROLES, Row};
+use sql_executor::{Context, Defaults, LoginLimits, PREDEFINED_ROLES, Row};
 use sql_planner::acl::{Entry, PUBLIC};
 use sql_planner::metadata::Oid;
-use sql_types::internal::{Datum, Result};
+use sql_types::{Datum, Result};
 
 use super::dependencies::{PG_AUTHID, address};
 use super::names::{BOOTSTRAP_USER, user_oid};

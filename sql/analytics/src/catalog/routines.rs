@@ -1,11 +1,11 @@
 //! Catalogs of functions, procedures and aggregates, and their SQL text.
 
-use sql_executor::internal::{Context, Row};
+use sql_executor::{Context, Row};
 use sql_planner::metadata::{Oid, Table};
 use sql_planner::objects::{
     Builtin, BuiltinKind, Callee, Language, Mode, Object, Parameter, Routine, RoutineKind,
 };
-use sql_types::internal::{ANY_OID, Datum, Type, quote_ident, quote_literal};
+use sql_types::{ANY_OID, Datum, Type, quote_ident, quote_literal};
 
 use super::builtin::{self, PG_PROC, members};
 use super::names::{qualified, schema_oid, user_oid};

@@ -3,11 +3,11 @@
 
 use std::collections::BTreeSet;
 
-use sql_executor::internal::{Context, Property, Row};
-use sql_planner::internal::{Comparison, Expr, ExprKind};
+use sql_executor::{Context, Property, Row};
 use sql_planner::metadata::{Oid, Schema, Table};
 use sql_planner::objects::Object;
-use sql_types::internal::{ARRAY_OID_OFFSET, Datum, Type};
+use sql_planner::{Comparison, Expr, ExprKind};
+use sql_types::{ARRAY_OID_OFFSET, Datum, Type};
 
 use super::builtin::members;
 use super::{TABLES, names};

@@ -1,11 +1,11 @@
 //! Catalogs of databases, schemas, extensions and settings.
 
-use sql_executor::internal::{Context, Description, Row};
+use sql_executor::{Context, Description, Row};
 
 use sql_planner::metadata::Oid;
 use sql_planner::metadata::Privilege::{Connect, Temporary};
 use sql_planner::objects::{Builtin, BuiltinKind};
-use sql_types::internal::{EXTENSIONS, Result};
+use sql_types::{EXTENSIONS, Result};
 
 use super::names::{BOOTSTRAP_USER, SYSTEM_SCHEMAS, schema_oid, user_oid};
 use super::{Declaration, PG_CATALOG, Selection, Source};

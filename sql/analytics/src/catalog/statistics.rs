@@ -1,7 +1,7 @@
 //! The statistics views. Accesses are not counted, so those columns are NULL. Clients also use the
 //! views to list tables and indexes.
 
-use sql_executor::internal::{Context, Row};
+use sql_executor::{Context, Row};
 use sql_planner::metadata::{Oid, Table, TableKind};
 use sql_types::{Interval, Result};
 

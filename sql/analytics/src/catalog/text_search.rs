@@ -1,13 +1,11 @@
 //! The catalogs of text search, and the names of configurations and dictionaries.
 
-use sql_executor::internal::{Context, Row};
+use sql_executor::{Context, Row};
 use sql_planner::binder::find_search_object;
 use sql_planner::metadata::Oid;
 use sql_planner::objects::Object;
 use sql_syntax::ast::Names;
-use sql_types::internal::{
-    BuiltinConfiguration, Dictionary, Mapping, TokenType, Type, quote_ident,
-};
+use sql_types::{BuiltinConfiguration, Dictionary, Mapping, TokenType, Type, quote_ident};
 
 use super::{Declaration, PG_CATALOG, Source, names, object, ordinal};
 

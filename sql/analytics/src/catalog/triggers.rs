@@ -1,9 +1,9 @@
 //! Catalogs of triggers and row security policies.
 
-use sql_executor::internal::{Context, Row};
+use sql_executor::{Context, Row};
 use sql_planner::metadata::Table;
 use sql_planner::objects::{Callee, Event, Object, Timing};
-use sql_types::internal::{Datum, quote_ident};
+use sql_types::{Datum, quote_ident};
 
 use super::names::{self, user_oid};
 use super::privileges::PUBLIC;

@@ -1,10 +1,10 @@
 //! Catalogs of user-defined types, row types and the types of extensions.
 
-use sql_executor::internal::{Context, Row};
+use sql_executor::{Context, Row};
 use sql_planner::binder::type_by_oid;
 use sql_planner::metadata::{Oid, Table};
 use sql_planner::objects::{Definition, Object, row_type};
-use sql_types::internal::{Collation, Datum, NO_TYPMOD, Type, UserKind};
+use sql_types::{Collation, Datum, NO_TYPMOD, Type, UserKind};
 
 use super::builtin::{self, PG_TYPE};
 use super::names::{BOOTSTRAP_USER, schema_oid, user_oid};

@@ -1,7 +1,7 @@
 //! The views and functions of statement statistics and index advice.
 
-use sql_executor::internal::{Context, Row, StatementKey};
-use sql_types::internal::{Datum, Result};
+use sql_executor::{Context, Row, StatementKey};
+use sql_types::{Datum, Result};
 
 use super::names::user_oid;
 use super::{Declaration, Source};

@@ -1,6 +1,6 @@
 //! The views of `pg_catalog` that list relations by name.
 
-use sql_executor::internal::{Context, Row};
+use sql_executor::{Context, Row};
 use sql_planner::metadata::{Index, Privilege, Table, TableKind};
 use sql_types::Result;
 

@@ -7,7 +7,7 @@ use datafusion_common::Result;
 use datafusion_execution::disk_manager::{DiskManagerBuilder, DiskManagerMode};
 use datafusion_execution::memory_pool::{MemoryPool, MemoryReservation};
 use datafusion_execution::runtime_env::{RuntimeEnv, RuntimeEnvBuilder};
-use sql_planner::{Budget, Memory};
+use sql_types::{Budget, Memory};
 
 use super::{encode_error, unavailable};
 use crate::lock;

@@ -16,7 +16,7 @@ use datafusion_physical_plan::{DisplayAs, DisplayFormatType, ExecutionPlan, Plan
 use datafusion_proto::physical_plan::{PhysicalExtensionCodec, PhysicalProtoConverterExtension};
 use futures::StreamExt;
 use serde::{Deserialize, Serialize};
-use sql_executor::internal::Delegation;
+use sql_executor::Delegation;
 
 use super::report::Report;
 use super::{encode_error, worker};

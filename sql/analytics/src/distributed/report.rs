@@ -7,7 +7,7 @@ use std::time::Duration;
 use datafusion_physical_plan::metrics::{
     ExecutionPlanMetricsSet, Metric, MetricBuilder, MetricsSet,
 };
-use sql_executor::internal::Measurement;
+use sql_executor::Measurement;
 
 // The prefix tells these counters from those of the library's own operators.
 const KEYS_READ: &str = "sql_keys_read";

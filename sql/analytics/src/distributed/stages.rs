@@ -10,8 +10,8 @@ use datafusion_distributed::{
 };
 use datafusion_physical_expr::{Partitioning, expressions};
 use datafusion_physical_plan::repartition::RepartitionExec;
-use sql_executor::internal::Delegation;
-use sql_planner::internal::Expr;
+use sql_executor::Delegation;
+use sql_planner::Expr;
 use sql_storage::Worker;
 use sql_types::Type;
 use uuid::Uuid;

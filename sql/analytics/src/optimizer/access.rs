@@ -4,9 +4,9 @@
 
 use std::sync::Arc;
 
-use sql_executor::internal::{Estimate, Extent, REQUEST_COST, Scan, selectivity};
-use sql_planner::internal::{ColumnId, Comparison, Expr, ExprKind, Plan, TableScan};
-use sql_types::internal::Datum;
+use sql_executor::{Estimate, Extent, REQUEST_COST, Scan, selectivity};
+use sql_planner::{ColumnId, Comparison, Expr, ExprKind, Plan, TableScan};
+use sql_types::Datum;
 
 use super::build::{union_all, with_signature};
 use super::cost;

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use sql_executor::internal::Estimate;
-use sql_planner::internal::{ColumnId, Expr, SortKey};
+use sql_executor::Estimate;
+use sql_planner::{ColumnId, Expr, SortKey};
 
 use super::cost;
 use crate::batch::Column;

@@ -1,7 +1,7 @@
 //! The cost model. A unit is about a microsecond of an optimized build. The costs of reading rows
 //! are in the executor.
 
-use sql_planner::internal::{Expr, ExprKind};
+use sql_planner::{Expr, ExprKind};
 
 /// Reading a row of a table as columns, from the cache.
 pub(super) const CACHED_ROW: f64 = 0.002;

@@ -7,11 +7,11 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use futures::future::try_join_all;
-use sql_executor::internal::{Scan, selectivity};
-use sql_planner::internal::{ColumnId, Expr, ExprKind, Node, Plan, Subquery, TableScan};
+use sql_executor::{Scan, selectivity};
 use sql_planner::metadata::Table;
+use sql_planner::{ColumnId, Expr, ExprKind, Node, Plan, Subquery, TableScan};
 use sql_storage::Isolation;
-use sql_types::internal::Datum;
+use sql_types::Datum;
 
 use super::NodeId;
 use super::feedback::{fingerprint, hash};

@@ -9,8 +9,8 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-use sql_planner::internal::{ColumnId, Expr, ExprKind};
 use sql_planner::metadata::{Oid, Table};
+use sql_planner::{ColumnId, Expr, ExprKind};
 use sql_types::Volatility;
 
 use crate::lock;

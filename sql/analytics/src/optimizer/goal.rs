@@ -1,6 +1,6 @@
 //! What an operator asks of its input, and how plans are compared under that request.
 
-use sql_planner::internal::{ColumnId, Expr, SortKey};
+use sql_planner::{ColumnId, Expr, SortKey};
 
 use crate::operator::{Operator, Tree};
 use crate::rewrite::{Columns, can_inline, reads_only};

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use sql_executor::internal::Estimate;
-use sql_planner::internal::{AggregateCall, ColumnId, Expr, ExprKind, JoinKind, Plan, SortKey};
-use sql_types::internal::{Datum, Type, resolve_function};
+use sql_executor::Estimate;
+use sql_planner::{AggregateCall, ColumnId, Expr, ExprKind, JoinKind, Plan, SortKey};
+use sql_types::{Datum, Type, resolve_function};
 
 use super::build::{map, operator, streaming, with_signature};
 use super::cost;

@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use sql_planner::internal::{Expr, JoinKind, Node, Plan};
+use sql_planner::{Expr, JoinKind, Node, Plan};
 
 use super::input_set::InputSet;
 use crate::rewrite::{Columns, is_lateral};

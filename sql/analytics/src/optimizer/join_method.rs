@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use sql_executor::internal::Estimate;
-use sql_planner::internal::{Expr, JoinKind, Node};
+use sql_executor::Estimate;
+use sql_planner::{Expr, JoinKind, Node};
 use sql_types::Type;
 
 use super::cost;

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use sql_planner::internal::{JoinKind, Node, Plan};
+use sql_planner::{JoinKind, Node, Plan};
 
 use super::cost;
 use super::feedback::hash;

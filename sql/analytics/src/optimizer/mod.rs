@@ -33,7 +33,7 @@ mod sorting;
 mod windows;
 
 use futures::future::BoxFuture;
-use sql_planner::internal::Plan;
+use sql_planner::Plan;
 
 use self::distribution::{Distributor, Locations};
 use self::estimates::Estimates;

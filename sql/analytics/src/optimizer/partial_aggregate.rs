@@ -6,9 +6,9 @@
 
 use std::sync::Arc;
 
-use sql_executor::internal::Estimate;
-use sql_planner::internal::{AggregateCall, ColumnId, Expr, ExprKind};
-use sql_types::internal::{NO_TYPMOD, Type, resolve_operator};
+use sql_executor::Estimate;
+use sql_planner::{AggregateCall, ColumnId, Expr, ExprKind};
+use sql_types::{NO_TYPMOD, Type, resolve_operator};
 
 use super::build::{map, operator};
 use super::cost;

@@ -3,11 +3,9 @@
 use std::sync::Arc;
 
 use futures::future::try_join_all;
-use sql_executor::internal::{
-    COUNTED_PARTITIONS, Context, Estimate, Scan, TableStatistics, selectivity,
-};
-use sql_planner::internal::{Comparison, Expr, ExprKind, Node, Plan, TableScan};
+use sql_executor::{COUNTED_PARTITIONS, Context, Estimate, Scan, TableStatistics, selectivity};
 use sql_planner::metadata::Table;
+use sql_planner::{Comparison, Expr, ExprKind, Node, Plan, TableScan};
 use sql_types::Error;
 
 use super::cost;

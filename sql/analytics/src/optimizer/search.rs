@@ -4,9 +4,9 @@ use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use sql_executor::internal::{Context, Estimate, REQUEST_COST};
-use sql_planner::internal::{ColumnId, Expr, Node, Plan};
+use sql_executor::{Context, Estimate, REQUEST_COST};
 use sql_planner::locking::{TableLock, recheck};
+use sql_planner::{ColumnId, Expr, Node, Plan};
 use sql_types::Error;
 
 use super::build::{map, operator, streaming, with_signature};

@@ -1,8 +1,8 @@
 //! Chooses operators for `UNION`, `INTERSECT`, `EXCEPT` and recursion.
 
-use sql_executor::internal::Estimate;
-use sql_planner::internal::{ColumnId, Expr, Plan, SetKind, SetOperation};
-use sql_types::internal::{Datum, Type};
+use sql_executor::Estimate;
+use sql_planner::{ColumnId, Expr, Plan, SetKind, SetOperation};
+use sql_types::{Datum, Type};
 
 use super::build::{operator, streaming, union_all};
 use super::cost;

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use sql_executor::internal::Estimate;
-use sql_planner::internal::{Expr, Plan, SortKey};
+use sql_executor::Estimate;
+use sql_planner::{Expr, Plan, SortKey};
 
 use super::build::operator;
 use super::cost;

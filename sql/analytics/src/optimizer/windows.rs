@@ -1,6 +1,6 @@
 //! Chooses operators for window functions.
 
-use sql_planner::internal::{ColumnId, Expr, Node, Plan, SortKey, WindowCall};
+use sql_planner::{ColumnId, Expr, Node, Plan, SortKey, WindowCall};
 
 use super::build::{map, streaming};
 use super::cost;

@@ -4,10 +4,10 @@
 //! The join also computes groups that no row asks for, so nothing in the subquery may be able to
 //! fail.
 
-use sql_planner::internal::{
+use sql_planner::{
     Comparison, Context, Expr, ExprKind, JoinKind, Node, OutputColumn, Plan, SubqueryKind,
 };
-use sql_types::internal::{Datum, Type};
+use sql_types::{Datum, Type};
 
 use super::semi_join::take_correlated;
 use super::{cannot_fail, new_column, split_keys};

@@ -11,9 +11,8 @@ mod semi_join;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use sql_executor::internal::Context;
-use sql_planner::ctid;
-use sql_planner::internal::{ColumnId, Comparison, Expr, ExprKind, Node, Plan, SetKind};
+use sql_executor::Context;
+use sql_planner::{ColumnId, Comparison, Expr, ExprKind, Node, Plan, SetKind, ctid};
 use sql_types::{NO_TYPMOD, Type};
 
 pub(crate) use self::pushdown::can_inline;

@@ -3,8 +3,8 @@
 //!
 //! Other columns get no copy, because estimates would count the condition twice.
 
-use sql_executor::internal::Context;
-use sql_planner::internal::{ColumnId, Comparison, Expr, ExprKind, JoinKind, Node, Plan};
+use sql_executor::Context;
+use sql_planner::{ColumnId, Comparison, Expr, ExprKind, JoinKind, Node, Plan};
 
 use super::is_lateral;
 

@@ -1,7 +1,7 @@
 //! Moves filter conditions as close to the scans as their meaning allows.
 
-use sql_planner::internal::{ColumnId, Expr, ExprKind, JoinKind, Node, Plan, SetKind};
-use sql_types::internal::Datum;
+use sql_planner::{ColumnId, Expr, ExprKind, JoinKind, Node, Plan, SetKind};
+use sql_types::Datum;
 
 use super::{Columns, cannot_fail, conjuncts, is_lateral, reads_only};
 

@@ -3,8 +3,8 @@
 //! `NOT IN` is no anti join, because of NULL. It stays a subquery, like every form that is not
 //! handled here.
 
-use sql_planner::internal::{Comparison, Expr, ExprKind, JoinKind, Node, Plan, SubqueryKind};
-use sql_types::internal::Datum;
+use sql_planner::{Comparison, Expr, ExprKind, JoinKind, Node, Plan, SubqueryKind};
+use sql_types::Datum;
 
 use super::{conjuncts, reads_only, split_keys};
 

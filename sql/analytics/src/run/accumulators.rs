@@ -9,9 +9,9 @@ use std::sync::Arc;
 use arrow::array::{Array, ArrayRef, AsArray, Float64Array, Int64Array};
 use arrow::buffer::BooleanBuffer;
 use arrow::datatypes::{DataType, Float64Type, Int64Type};
-use sql_executor::internal::{Context, Row};
-use sql_planner::internal::{AggregateCall, SortKey};
-use sql_types::internal::{
+use sql_executor::{Context, Row};
+use sql_planner::{AggregateCall, SortKey};
+use sql_types::{
     Accumulator, Datum, DefaultEnv, Error, Numeric, Type, cast, resolve_operator, row_size,
     sort_interruptibly, sqlstate,
 };

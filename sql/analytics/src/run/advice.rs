@@ -6,10 +6,10 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
 use futures::{StreamExt, TryStreamExt};
-use sql_executor::internal::Context;
-use sql_planner::internal::{Expr, ExprKind, JoinKind};
+use sql_executor::Context;
 use sql_planner::metadata::Table;
-use sql_types::internal::Datum;
+use sql_planner::{Expr, ExprKind, JoinKind};
+use sql_types::Datum;
 
 use super::is_listed;
 use crate::batch::Batches;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use futures::TryStreamExt;
-use sql_planner::internal::{AggregateCall, Budget, Expr};
-use sql_types::Type;
+use sql_planner::{AggregateCall, Expr};
+use sql_types::{Budget, Type};
 
 use super::accumulators::{Accumulators, accumulators};
 use super::distinct_call::DistinctCall;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use arrow::array::{ArrayRef, Int64Array};
 use arrow::compute::SortOptions;
 use futures::TryStreamExt;
-use sql_planner::internal::Expr;
+use sql_planner::Expr;
 use sql_types::Type;
 
 use super::groups::Groups;

@@ -10,9 +10,9 @@ use std::sync::Arc;
 use arrow::array::ArrayRef;
 use arrow::compute::SortOptions;
 use futures::TryStreamExt;
-use sql_executor::internal::Row;
-use sql_planner::internal::{AggregateCall, Budget};
-use sql_types::internal::{Datum, Type, row_size};
+use sql_executor::Row;
+use sql_planner::AggregateCall;
+use sql_types::{Budget, Datum, Type, row_size};
 
 use super::Execution;
 use super::accumulators::{Accumulators, ordered_result, passing_rows, row_types};

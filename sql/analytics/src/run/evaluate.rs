@@ -6,9 +6,9 @@ use arrow::array::{ArrayRef, BooleanBufferBuilder, NullArray, UInt32Array};
 use arrow::buffer::BooleanBuffer;
 use arrow::compute::take;
 use futures::TryStreamExt;
-use sql_executor::internal::Row;
-use sql_planner::internal::{Expr, ExprKind, SubqueryKind};
-use sql_types::internal::{Datum, Type};
+use sql_executor::Row;
+use sql_planner::{Expr, ExprKind, SubqueryKind};
+use sql_types::{Datum, Type};
 
 use super::{Execution, Frame, positional, positions, project};
 use crate::batch::{self, Batch, Batches, Builder, Column, produce, true_rows};

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 
 use futures::{StreamExt, stream};
-use sql_executor::internal::Context;
+use sql_executor::Context;
 
 use super::{Execution, Frame, references};
 use crate::batch::{Batches, Column, produce};

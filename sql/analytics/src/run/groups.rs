@@ -7,9 +7,8 @@ use arrow::datatypes::{Field, Schema};
 use datafusion_expr_common::groups_accumulator::EmitTo;
 use datafusion_physical_plan::aggregates::group_values::{GroupValues, new_group_values};
 use datafusion_physical_plan::aggregates::order::{GroupOrdering, GroupOrderingFull};
-use sql_executor::internal::Row;
-use sql_planner::{Budget, Memory};
-use sql_types::Type;
+use sql_executor::Row;
+use sql_types::{Budget, Memory, Type};
 
 use super::overflow::comparable;
 use crate::batch::{self, Batch, key_type};

@@ -13,8 +13,8 @@ use arrow::buffer::BooleanBuffer;
 use arrow::compute::take;
 use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt, stream};
-use sql_planner::internal::{Budget, Expr, JoinKind};
-use sql_types::internal::{Datum, Type};
+use sql_planner::{Expr, JoinKind};
+use sql_types::{Budget, Datum, Type};
 
 use super::advice::{Count, ScanCounts, count};
 use super::hash_table::{ENTRY_BYTES, HashTable, Hasher, Pairs};

@@ -27,8 +27,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use futures::{StreamExt, TryStreamExt};
-use sql_executor::internal::{Context, Measurement, Row};
-use sql_planner::internal::{ColumnId, Expr, WindowCall, row_count};
+use sql_executor::{Context, Measurement, Row};
+use sql_planner::{ColumnId, Expr, WindowCall, row_count};
 use sql_types::spill_file::SpillFile;
 
 pub(crate) use self::scan::is_listed;
@@ -196,7 +196,7 @@ impl Execution {
     /// Every loop over batches calls this. It fails if the statement was interrupted.
     async fn pause(&self) -> Result<()> {
         // A suspended portal resumes on an I/O thread.
-        sql_executor::internal::leave_io_thread().await;
+        sql_executor::leave_io_thread().await;
         if self.steps.fetch_add(1, Relaxed) % YIELD_INTERVAL == YIELD_INTERVAL - 1 {
             tokio::task::yield_now().await;
         }

@@ -8,8 +8,7 @@
 use arrow::array::ArrayRef;
 use arrow::buffer::BooleanBuffer;
 use futures::{StreamExt, TryStreamExt, stream};
-use sql_planner::Budget;
-use sql_types::Type;
+use sql_types::{Budget, Type};
 
 use super::Execution;
 use super::hash_table::Hasher;

@@ -78,8 +78,8 @@ impl Frame {
                 .zip(std::iter::repeat(sender))
                 .zip(permits)
             {
-                tasks.spawn(sql_executor::internal::with_offloading(async move {
-                    sql_executor::internal::leave_io_thread().await;
+                tasks.spawn(sql_executor::with_offloading(async move {
+                    sql_executor::leave_io_thread().await;
                     _ = sender.send_all(&mut stream.map(Ok)).await;
                     drop(permit);
                 }));

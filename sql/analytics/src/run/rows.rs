@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use arrow::array::UInt32Array;
 use futures::{StreamExt, TryStreamExt, stream};
-use sql_executor::internal::{Context, LockedVersion, Row, RowStream};
-use sql_planner::internal::{
+use sql_executor::{Context, LockedVersion, Row, RowStream};
+use sql_planner::locking::{Recheck, TableLock};
+use sql_planner::{
     ColumnId, Expr, JoinKind, OutputColumn, Plan, Query, SetKind, Subquery, SubqueryKind,
 };
-use sql_planner::locking::{Recheck, TableLock};
-use sql_types::internal::{Datum, Error, Function, Rows, Volatility, row_size};
+use sql_types::{Datum, Error, Function, Rows, Volatility, row_size};
 
 use super::evaluate::RowReader;
 use super::{Frame, columns_of, positional, positions, project, references};

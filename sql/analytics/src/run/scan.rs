@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures::{StreamExt, TryStreamExt, stream};
-use sql_executor::internal::{Row, Scan};
-use sql_planner::internal::{Comparison, Expr, ExprKind, SubqueryKind};
-use sql_types::internal::{Datum, Type};
+use sql_executor::{Row, Scan};
+use sql_planner::{Comparison, Expr, ExprKind, SubqueryKind};
+use sql_types::{Datum, Type};
 
 use super::advice::{Count, ScanCounts, count};
 use super::{Execution, Frame, columns_of, parallel, references};

@@ -1,7 +1,7 @@
 //! `UNION ALL` and recursive queries.
 
 use futures::{StreamExt, TryStreamExt, stream};
-use sql_planner::internal::Expr;
+use sql_planner::Expr;
 
 use super::groups::Groups;
 use super::{Frame, project};

@@ -11,8 +11,8 @@ use datafusion_physical_plan::metrics::{BaselineMetrics, ExecutionPlanMetricsSet
 use datafusion_physical_plan::sorts::streaming_merge::StreamingMergeBuilder;
 use datafusion_physical_plan::stream::RecordBatchStreamAdapter;
 use futures::{StreamExt, TryStreamExt, stream};
-use sql_planner::internal::{Budget, Expr, SortKey};
-use sql_types::Type;
+use sql_planner::{Expr, SortKey};
+use sql_types::{Budget, Type};
 
 use super::groups::Runs;
 use super::{Execution, Frame, project, references};

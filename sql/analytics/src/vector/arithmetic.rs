@@ -7,7 +7,7 @@ use arrow::buffer::NullBuffer;
 use arrow::compute::{try_binary, try_unary};
 use arrow::datatypes::{Float64Type, Int64Type};
 use arrow::error::ArrowError;
-use sql_planner::internal::Expr;
+use sql_planner::Expr;
 use sql_types::{Numeric, Type};
 
 use super::evaluate;

@@ -3,8 +3,8 @@
 use arrow::array::{Array, ArrayRef, AsArray, BooleanArray};
 use arrow::buffer::{BooleanBuffer, NullBuffer};
 use arrow::datatypes::{DataType, Int64Type};
-use sql_planner::internal::{Comparison, Expr};
-use sql_types::internal::{Datum, Numeric, Type};
+use sql_planner::{Comparison, Expr};
+use sql_types::{Datum, Numeric, Type};
 
 use super::{evaluate, single};
 use crate::batch::{

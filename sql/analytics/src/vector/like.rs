@@ -2,7 +2,7 @@
 
 use arrow::array::{AsArray, BooleanArray};
 use memchr::memmem::Finder;
-use sql_planner::internal::Expr;
+use sql_planner::Expr;
 
 use super::evaluate;
 use crate::batch::Batch;

@@ -13,8 +13,8 @@ use std::sync::Arc;
 use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, UInt32Array};
 use arrow::compute::kernels::zip::zip;
 use arrow::compute::{and_kleene, is_not_null, is_null, not, or_kleene, take};
-use sql_planner::internal::{Comparison, Expr, ExprKind};
-use sql_types::internal::{Datum, NO_TYPMOD, Type, cast_is_noop};
+use sql_planner::{Comparison, Expr, ExprKind};
+use sql_types::{Datum, NO_TYPMOD, Type, cast_is_noop};
 
 use crate::batch::{Batch, data_type, to_array, trimmed, true_rows};
 
@@ -99,9 +99,9 @@ fn single(value: &Datum, ty: Type) -> ArrayRef {
 
 #[cfg(test)]
 mod tests {
-    use sql_planner::internal::Context;
+    use sql_planner::Context;
     use sql_types::codec::encode_value;
-    use sql_types::internal::{DefaultEnv, resolve_operator};
+    use sql_types::{DefaultEnv, resolve_operator};
 
     use super::*;
     use crate::batch::value;

@@ -6,8 +6,8 @@
 
 use std::ops::Range;
 
-use sql_planner::internal::{AggregateCall, Budget, Memory};
-use sql_types::internal::{Accumulator, Datum, Env, Function, Partial, Result};
+use sql_planner::AggregateCall;
+use sql_types::{Accumulator, Budget, Datum, Env, Function, Memory, Partial, Result};
 
 use super::frame::Frame;
 use super::partition::Partition;

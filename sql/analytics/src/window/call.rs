@@ -2,9 +2,9 @@
 
 use std::ops::Range;
 
-use sql_executor::internal::Context;
-use sql_planner::internal::WindowCall;
-use sql_types::internal::{Datum, Env, Error, FunctionKind, Result, Type, sqlstate};
+use sql_executor::Context;
+use sql_planner::WindowCall;
+use sql_types::{Datum, Env, Error, FunctionKind, Result, Type, sqlstate};
 
 use super::aggregate::Aggregate;
 use super::frame::{Edge, Frames};

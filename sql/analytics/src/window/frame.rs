@@ -3,9 +3,9 @@
 
 use std::ops::Range;
 
-use sql_executor::internal::Context;
-use sql_planner::internal::{FrameBound, FrameUnits, WindowCall};
-use sql_types::internal::{Env, Error, FrameExclusion, Result, sqlstate};
+use sql_executor::Context;
+use sql_planner::{FrameBound, FrameUnits, WindowCall};
+use sql_types::{Env, Error, FrameExclusion, Result, sqlstate};
 
 use super::partition::Partition;
 use super::range::Distance;

@@ -14,9 +14,9 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use futures::{StreamExt, TryStreamExt, stream};
-use sql_executor::internal::{Context, Row};
-use sql_planner::internal::{Budget, Expr, WindowCall};
-use sql_types::internal::{Datum, Error, Type};
+use sql_executor::{Context, Row};
+use sql_planner::{Expr, WindowCall};
+use sql_types::{Budget, Datum, Error, Type};
 
 use self::call::Call;
 use self::partition::Partition;

@@ -3,9 +3,8 @@
 
 use std::collections::VecDeque;
 
-use sql_executor::internal::Row;
-use sql_planner::Budget;
-use sql_types::internal::{Datum, Result, row_size};
+use sql_executor::Row;
+use sql_types::{Budget, Datum, Result, row_size};
 
 pub(super) struct Partition {
     /// The operands of each row, and the number of its peer group.

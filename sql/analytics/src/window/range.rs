@@ -2,8 +2,8 @@
 
 use std::cmp::Ordering;
 
-use sql_planner::internal::SortKey;
-use sql_types::internal::{
+use sql_planner::SortKey;
+use sql_types::{
     Datum, Env, Error, Function, Numeric, Result, Type, cast, resolve_operator, sqlstate,
 };
 

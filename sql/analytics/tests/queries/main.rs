@@ -17,7 +17,7 @@ use std::path::Path;
 
 use format::Record;
 use runner::Runner;
-use sql_executor::internal::with_offloading;
+use sql_executor::with_offloading;
 
 /// Relative to the package, in which Cargo starts a test.
 const FOLDER: &str = "tests/queries/files";
@@ -134,7 +134,7 @@ fn with_sessions(test: impl Future<Output = ()> + Send + 'static) {
 fn with_runtime<T>(work: impl Future<Output = T>) -> T {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
-        .thread_stack_size(sql_analytics::STACK_SIZE)
+        .thread_stack_size(sql_planner::STACK_SIZE)
         .enable_all()
         .build()
         .unwrap();

@@ -6,11 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sql_analytics::Analytics;
-use sql_executor::internal::{
-    Field, Instance, Limits, Login, Outcome, Rows, Session, with_offloading,
-};
+use sql_executor::{Field, Instance, Limits, Login, Outcome, Rows, Session, with_offloading};
 use sql_storage::Storage;
-use sql_types::internal::{Datum, Env, Error, Type};
+use sql_types::{Datum, Env, Error, Type};
 use tokio::task::JoinHandle;
 
 use crate::FOLDER;

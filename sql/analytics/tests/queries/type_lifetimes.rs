@@ -5,7 +5,7 @@
 use std::sync::{Arc, Weak};
 
 use sql_analytics::Analytics;
-use sql_executor::internal::{Instance, Limits, Outcome, Session};
+use sql_executor::{Instance, Limits, Outcome, Session};
 use sql_storage::Storage;
 use sql_types::{Result, sqlstate};
 

@@ -23,8 +23,7 @@ use sql_planner::metadata::{
     Constraint, Database, ForeignKey, Index, Oid, Privilege, Schema, Table,
 };
 use sql_planner::objects::{Object, Objects, Routine, counted};
-use sql_types::internal::{ARRAY_OID_OFFSET, Result, Type, TypeArena};
-use sql_types::internal::{Collation, Letters, Locale};
+use sql_types::{ARRAY_OID_OFFSET, Collation, Letters, Locale, Result, Type, TypeArena};
 
 use self::index::Properties;
 pub use self::index::Property;
@@ -599,7 +598,7 @@ fn relation_names(table: &Table) -> impl Iterator<Item = &String> {
 }
 
 /// Stored definitions name nothing but OIDs.
-impl sql_planner::internal::Catalog for Catalog {
+impl sql_planner::Catalog for Catalog {
     fn relation(&self, _: Option<&str>, _: &str) -> Option<Arc<Table>> {
         None
     }

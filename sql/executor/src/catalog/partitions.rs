@@ -6,11 +6,11 @@ mod pruning;
 
 use std::collections::BTreeMap;
 
+use sql_planner::Expr;
 use sql_planner::binder::sort_key;
-use sql_planner::internal::Expr;
 use sql_planner::metadata::{Oid, Table};
 use sql_planner::objects::{Constant, PartitionBound, RangeLimit, Strategy};
-use sql_types::internal::{Datum, Result, partition_hash, released_partition_hash};
+use sql_types::{Datum, Result, partition_hash, released_partition_hash};
 
 pub(crate) use self::order::KeyOrder;
 pub(crate) use self::pruning::Restriction;

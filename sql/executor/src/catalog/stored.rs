@@ -20,7 +20,7 @@ use sql_planner::metadata::{
 };
 use sql_planner::objects::{Callee, Definition, Object, Objects, RoutineKind};
 use sql_types::codec::{decode_value, encode_value};
-use sql_types::internal::{
+use sql_types::{
     ARRAY_OID_OFFSET, Datum, Env, Error, Result, Type, TypeArena, parse_qualified_name, quote_ident,
 };
 
@@ -153,7 +153,7 @@ pub fn object_references(object: &Object) -> BTreeSet<Oid> {
             return types.chain(cast.function).collect();
         }
         Definition::SearchConfiguration(mapping) => {
-            let is_defined = |oid: &Oid| sql_types::internal::Dictionary::from_oid(*oid).is_none();
+            let is_defined = |oid: &Oid| sql_types::Dictionary::from_oid(*oid).is_none();
             return mapping
                 .values()
                 .flatten()
@@ -410,7 +410,7 @@ struct PlainNames<'a> {
     owner: &'a Table,
 }
 
-impl sql_planner::internal::Catalog for PlainNames<'_> {
+impl sql_planner::Catalog for PlainNames<'_> {
     fn relation(&self, schema: Option<&str>, name: &str) -> Option<Arc<Table>> {
         self.relations.in_view(self.owner, schema, name)
     }

@@ -4,11 +4,10 @@
 //! only one role and catalog. The expressions of a table or domain are bound once for all roles, so
 //! they are checked where they are used.
 
-use sql_planner::Access;
-use sql_planner::internal::{Expr, ExprKind};
 use sql_planner::metadata::Privilege;
 use sql_planner::objects::{Builtin, BuiltinKind, Language};
-use sql_types::internal::{Datum, Function, Result, SPREAD_CALL, signatures_named};
+use sql_planner::{Access, Expr, ExprKind};
+use sql_types::{Datum, Function, Result, SPREAD_CALL, signatures_named};
 
 use super::Context;
 use super::privileges::denied;

@@ -8,7 +8,7 @@ use std::any::Any;
 use std::sync::Arc;
 
 use sql_planner::metadata::Database;
-use sql_types::internal::{Datum, Function, Result};
+use sql_types::{Datum, Function, Result};
 
 use super::{Context, Instance};
 

@@ -6,11 +6,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 
 use sql_planner::binder::Variables;
-use sql_planner::internal::{Budget, Expr, ExprKind, Memory, SubqueryCache};
 use sql_planner::metadata::{Database, Oid, Privilege, Table};
 use sql_planner::objects::{Object, Objects};
+use sql_planner::{Expr, ExprKind, SubqueryCache};
 use sql_storage::{Transaction, User};
-use sql_types::internal::{Datum, Function, Result, TypeArena};
+use sql_types::{Budget, Datum, Function, Memory, Result, TypeArena};
 
 use super::Scope;
 use super::continuous::is_continuous;
@@ -331,8 +331,8 @@ impl Context {
     }
 
     /// What the scalar evaluator needs.
-    pub fn eval(&self) -> sql_planner::internal::Context<'_> {
-        sql_planner::internal::Context {
+    pub fn eval(&self) -> sql_planner::Context<'_> {
+        sql_planner::Context {
             env: self,
             parameters: &self.parameters,
         }
@@ -380,7 +380,7 @@ impl Context {
     }
 }
 
-impl sql_planner::internal::Catalog for Context {
+impl sql_planner::Catalog for Context {
     fn relation(&self, schema: Option<&str>, name: &str) -> Option<Arc<Table>> {
         self.resolve(schema, name)
     }
@@ -453,11 +453,11 @@ impl sql_planner::internal::Catalog for Context {
         ))
     }
 
-    fn collation(&self) -> sql_types::internal::Collation {
+    fn collation(&self) -> sql_types::Collation {
         self.catalog().locale().collation
     }
 
-    fn letters(&self) -> sql_types::internal::Letters {
+    fn letters(&self) -> sql_types::Letters {
         self.catalog().locale().letters()
     }
 

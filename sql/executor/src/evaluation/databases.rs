@@ -322,7 +322,7 @@ pub(crate) async fn next_oid(transaction: &Transaction) -> Result<Oid> {
         start: FIRST_USER_OID,
         increment: 1,
         min: FIRST_USER_OID,
-        max: (sql_types::internal::ARRAY_OID_OFFSET - 1).into(),
+        max: (sql_types::ARRAY_OID_OFFSET - 1).into(),
         cycle: false,
     };
     let allocated = transaction.next_values(b"oid", &options, 1).await?;

@@ -1,6 +1,6 @@
 //! Checks values against the constraints of their domains.
 
-use sql_types::internal::{Datum, Result, Type};
+use sql_types::{Datum, Result, Type};
 
 use super::Context;
 

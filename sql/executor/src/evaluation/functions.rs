@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures::TryStreamExt;
-use sql_planner::internal::{Query, RowVisitor, Runtime, Subquery, SubqueryCache};
 use sql_planner::metadata::{Oid, Privilege};
+use sql_planner::{Query, RowVisitor, Runtime, Subquery, SubqueryCache};
 use sql_storage::SequenceOptions;
-use sql_types::internal::{
+use sql_types::{
     Datum, Dictionary, Env, Error, Function, Mapping, OutputStyle, Result, TimeZone, Type,
     Volatility,
 };
@@ -54,7 +54,7 @@ impl Env for Context {
         self.settings.style
     }
 
-    fn letters(&self) -> sql_types::internal::Letters {
+    fn letters(&self) -> sql_types::Letters {
         self.catalog().locale().letters()
     }
 

@@ -6,8 +6,7 @@ use std::sync::{Arc, Mutex, OnceLock, Weak};
 
 use sql_planner::metadata::{Database, Oid, Table};
 use sql_storage::{Storage, Transaction};
-use sql_types::internal::Locale;
-use sql_types::internal::{MemoryPool, Result};
+use sql_types::{Locale, MemoryPool, Result};
 
 use super::callbacks::Callbacks;
 use super::databases::unknown_database;

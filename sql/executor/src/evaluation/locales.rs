@@ -4,8 +4,7 @@
 use bytes::Bytes;
 use sql_planner::metadata::Oid;
 use sql_storage::{Isolation, LockMode, LockWait, ScanOptions, Transaction, View};
-use sql_types::Result;
-use sql_types::internal::Locale;
+use sql_types::{Locale, Result};
 
 use super::Instance;
 use super::databases::DEFAULT_DATABASE_OID;

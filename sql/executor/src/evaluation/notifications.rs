@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use sql_storage::{Isolation, KeyRange, LockMode, LockWait, ScanOptions, View};
-use sql_types::internal::{Datum, Result};
+use sql_types::{Datum, Result};
 
 use super::Context;
 use super::instance::OpenDatabase;
@@ -41,7 +41,7 @@ pub struct Notification {
 pub(crate) enum Signal {
     Notify(
         Notification,
-        #[expect(dead_code, reason = "it reserves the payload's memory")] sql_planner::Budget,
+        #[expect(dead_code, reason = "it reserves the payload's memory")] sql_types::Budget,
     ),
     Listen(String),
     /// Without a name, from every channel.

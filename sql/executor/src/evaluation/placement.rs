@@ -5,7 +5,7 @@ use std::collections::btree_map::Entry;
 
 use sql_planner::metadata::{Privilege, TableKind};
 use sql_storage::Place;
-use sql_types::internal::{Datum, Result, quote_ident};
+use sql_types::{Datum, Result, quote_ident};
 
 use super::Context;
 use crate::foundation::Row;

@@ -18,7 +18,7 @@ use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use sql_storage::{KeyRange, ScanOptions, View};
 use sql_types::index::hash_term;
-use sql_types::internal::{Datum, Result};
+use sql_types::{Datum, Result};
 
 use super::Context;
 use crate::catalog::rules::BoundIndex;

@@ -3,8 +3,7 @@
 use std::sync::Arc;
 
 use futures::{StreamExt, stream};
-use sql_planner::Budget;
-use sql_types::internal::{Result, row_size};
+use sql_types::{Budget, Result, row_size};
 
 use super::{Context, Rows};
 use crate::foundation::offload::leave_io_thread;

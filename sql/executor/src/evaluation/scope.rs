@@ -2,9 +2,9 @@
 
 use std::sync::{Arc, Mutex};
 
-use sql_planner::{Memory, binder};
+use sql_planner::binder;
 use sql_storage::{Isolation, Transaction, User};
-use sql_types::internal::{Result, TypeArena};
+use sql_types::{Memory, Result, TypeArena};
 
 use super::continuous::Maintainers;
 use super::instance::OpenDatabase;

@@ -3,7 +3,7 @@
 
 use sql_planner::metadata::{Oid, Table, TableKind};
 use sql_storage::{Database, Isolation, KeyRange};
-use sql_types::internal::{Datum, Result};
+use sql_types::{Datum, Result};
 
 use super::Context;
 use super::databases::unknown_database;

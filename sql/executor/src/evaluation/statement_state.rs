@@ -8,11 +8,10 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use sql_planner::Budget;
 use sql_planner::metadata::{Oid, Table};
 use sql_planner::objects::{Event, Object};
 use sql_storage::KeySet;
-use sql_types::internal::{Datum, Result, Type};
+use sql_types::{Budget, Datum, Result, Type};
 
 use super::Context;
 use super::row_store::RowStore;

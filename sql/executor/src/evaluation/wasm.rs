@@ -8,10 +8,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use plugins::{Flow, Instance, MetricKind, Module, Scalar, Val, ValType};
-use sql_planner::Memory;
 use sql_planner::metadata::Oid;
 use sql_planner::objects::{Object, Routine, RoutineKind};
-use sql_types::internal::{Datum, Error, Result, Type};
+use sql_types::{Datum, Error, Memory, Result, Type};
 
 use super::Context;
 use crate::foundation::lock;

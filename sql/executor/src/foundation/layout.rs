@@ -32,8 +32,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use sql_planner::metadata::{Column, Oid, Table};
 use sql_storage::KeyRange;
-use sql_types::codec;
-use sql_types::internal::{Datum, Error, Result};
+use sql_types::{Datum, Error, Result, codec};
 
 use super::Row;
 

@@ -11,7 +11,7 @@ pub(crate) mod short;
 pub(crate) mod spillable;
 
 use futures::stream::BoxStream;
-use sql_types::internal::{Datum, Result};
+use sql_types::{Datum, Result};
 
 /// Locks a mutex whose data stays usable if another session panicked.
 pub(crate) fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {

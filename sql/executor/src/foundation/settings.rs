@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sql_storage::{Isolation, User};
-use sql_types::internal::{Charset, Error, IntervalStyle, OutputStyle, Result, TimeZone};
+use sql_types::{Charset, Error, IntervalStyle, OutputStyle, Result, TimeZone};
 
 use super::parameters::{Description, INTERNAL, PARAMETERS, Parameter, SUPERUSER, USER};
 
@@ -531,7 +531,7 @@ impl Settings {
         Ok(())
     }
 
-    pub(crate) fn describe_locale(&mut self, locale: &sql_types::internal::Locale) -> Result<()> {
+    pub(crate) fn describe_locale(&mut self, locale: &sql_types::Locale) -> Result<()> {
         for values in [&mut self.current, &mut self.after_commit, &mut self.initial] {
             let values = Arc::make_mut(values);
             values.store("lc_collate", &locale.collate)?;
@@ -707,7 +707,7 @@ pub(crate) fn normalize(name: &str, value: &str) -> Result<String> {
 /// used.
 fn search_configuration(value: &str) -> Result<Option<String>> {
     let builtin = |name: &str| {
-        let found = sql_types::internal::BuiltinConfiguration::named(None, name)?;
+        let found = sql_types::BuiltinConfiguration::named(None, name)?;
         Ok(found.map(|own| format!("pg_catalog.{}", own.name)))
     };
     match sql_types::parse_qualified_name(value).as_deref() {

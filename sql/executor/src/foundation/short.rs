@@ -1,8 +1,8 @@
 //! Recognizes the expressions that take a short time on any row, whose statements can therefore
 //! stay on an I/O thread.
 
-use sql_planner::internal::{Expr, ExprKind};
-use sql_types::internal::{Datum, NO_TYPMOD, Type, cast_is_noop};
+use sql_planner::{Expr, ExprKind};
+use sql_types::{Datum, NO_TYPMOD, Type, cast_is_noop};
 
 /// The most operations in all expressions together.
 const OPERATIONS_MAX: usize = 512;

@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex, Weak};
 
 use bytes::Bytes;
 use sql_types::codec::{decode_value, encode_value};
-use sql_types::internal::{Datum, Error, Memory, Result};
 use sql_types::spill_file::{Extent, SpillFile};
+use sql_types::{Datum, Error, Memory, Result};
 
 use super::lock;
 

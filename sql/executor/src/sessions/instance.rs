@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use sql_storage::Storage;
-use sql_types::internal::MemoryPool;
+use sql_types::MemoryPool;
 
 use super::maintainer;
 use crate::evaluation::Instance;

@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use sql_planner::metadata::{Database, Privilege};
 use sql_storage::{Isolation, Split, User};
-use sql_types::internal::{Datum, Result, Type, TypeArena};
+use sql_types::{Datum, Result, Type, TypeArena};
 
 use self::parsing::StatementCache;
 use self::prepared::{Arguments, Source};
@@ -408,7 +408,7 @@ impl Session {
     }
 
     /// Counts what the session holds between statements.
-    pub fn memory(&self) -> &sql_planner::Memory {
+    pub fn memory(&self) -> &sql_types::Memory {
         &self.scope.session.memory
     }
 

@@ -4,8 +4,7 @@ use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use sql_planner::Budget;
-use sql_types::{Error, Result, Type};
+use sql_types::{Budget, Error, Result, Type};
 
 use super::{Arguments, Parsed, Session, Source};
 use crate::evaluation::session_state::SessionState;

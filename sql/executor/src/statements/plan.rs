@@ -4,12 +4,11 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use futures::TryStreamExt;
-use sql_planner::binder;
 use sql_planner::effects::{Program, RowCheck};
-use sql_planner::internal::{Access, BoundStatement, Subquery};
 use sql_planner::side_effects::SideEffects;
+use sql_planner::{Access, BoundStatement, Subquery, binder};
 use sql_syntax::ast::{self, Node};
-use sql_types::internal::{Error, Function, Result, Type, TypeArena};
+use sql_types::{Error, Function, Result, Type, TypeArena};
 
 use super::dml::{Handoff, Insert, Merge, Modify, Queueable, copied_columns, must_interleave};
 use super::outcome::{Outcome, Tag};
@@ -234,7 +233,7 @@ impl Plan {
     }
 
     /// The only value of a query that needs neither a table nor I/O.
-    pub(crate) fn as_expression(&self) -> Option<&sql_planner::internal::Expr> {
+    pub(crate) fn as_expression(&self) -> Option<&sql_planner::Expr> {
         if let (
             Operation::Query {
                 plan: QueryPlan::Simple(select),
@@ -689,7 +688,7 @@ fn copied_rows(context: &Context, name: &Name, columns: &[String]) -> Result<Nod
 
 /// Where a DML statement gets its rows.
 pub(crate) enum Input<'a> {
-    Values(&'a Vec<Vec<Option<sql_planner::internal::Expr>>>),
+    Values(&'a Vec<Vec<Option<sql_planner::Expr>>>),
     Table(&'a Arc<AccessPath>),
     Query(&'a QueryPlan),
 }

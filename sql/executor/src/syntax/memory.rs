@@ -1,7 +1,6 @@
 //! Estimates the memory that parsing needs, because the parser cannot be limited.
 
-use sql_planner::{Budget, Memory};
-use sql_types::Result;
+use sql_types::{Budget, Memory, Result};
 
 /// Upper estimates of memory for each token and each byte of text: while it is parsed, and
 /// afterwards for its tree and plan.

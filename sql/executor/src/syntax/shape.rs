@@ -7,7 +7,7 @@
 use std::fmt::Write;
 use std::ops::Range;
 
-use sql_types::internal::{Datum, Type, number_literal};
+use sql_types::{Datum, Type, number_literal};
 
 /// Longer statements are not cached.
 pub(crate) const CACHED_TEXT_BYTES_MAX: usize = 4096;

@@ -2,7 +2,7 @@
 
 use sql_storage::{LockWait, TableMode};
 use sql_syntax::ast::{self, Node, Value};
-use sql_types::internal::{Datum, DefaultEnv, Error, Result, Type, quote_ident};
+use sql_types::{Datum, DefaultEnv, Error, Result, Type, quote_ident};
 
 use super::options::{is_enabled, text};
 use super::{

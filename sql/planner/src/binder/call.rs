@@ -1,7 +1,7 @@
 //! Binds calls of scalar, aggregate, window and set-returning functions.
 
 use sql_syntax::ast::{self, Node as Ast, SortByDir, SortByNulls};
-use sql_types::internal::{
+use sql_types::{
     Error, Function, FunctionKind, NO_TYPMOD, Result, Type, function_kind, resolve_function,
     sqlstate,
 };
@@ -11,8 +11,8 @@ use super::coerce::types_of;
 use super::collation::{uncollated, unmarked};
 use super::routines::Call;
 use super::scope::Clause;
-use crate::internal::{AggregateCall, ColumnId, Expr, ExprKind, SortKey};
 use crate::objects::RoutineKind;
+use crate::{AggregateCall, ColumnId, Expr, ExprKind, SortKey};
 
 /// The built-in functions whose parameters have names.
 const PARAMETER_NAMES: &[(&str, &str)] = &[

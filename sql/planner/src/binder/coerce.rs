@@ -1,12 +1,12 @@
 //! Inserts casts and infers parameter types.
 
-use sql_types::internal::{
+use sql_types::{
     CastContext, Datum, Error, NO_TYPMOD, Result, Type, Volatility, can_cast, cast_is_noop,
     common_type, sqlstate,
 };
 
 use super::Binder;
-use crate::internal::{Context, Expr, ExprKind};
+use crate::{Context, Expr, ExprKind};
 
 impl Binder<'_> {
     /// Applies a cast that is known to be allowed.

@@ -5,15 +5,13 @@
 //! nondeterministic collation.
 
 use sql_syntax::ast;
-use sql_types::internal::{
-    Collation, Datum, Error, Result, Type, quote_ident, resolve_function, sqlstate,
-};
+use sql_types::{Collation, Datum, Error, Result, Type, quote_ident, resolve_function, sqlstate};
 
 use super::coerce::types_of;
 use super::{Binder, Catalog};
 use crate::definition::OID_SCHEMA;
-use crate::internal::{Expr, ExprKind};
 use crate::metadata::{Column, Table};
+use crate::{Expr, ExprKind};
 
 /// The call that stands for a `COLLATE` clause. It returns its first argument.
 const MARKER: &str = "collate";
@@ -394,7 +392,7 @@ impl Binder<'_> {
     /// whether it does, and [`Self::chosen_text`] must be applied to its result.
     pub(super) fn collate_choice(
         &self,
-        function: &mut sql_types::internal::Function,
+        function: &mut sql_types::Function,
         args: &mut [Expr],
     ) -> Result<bool> {
         let is_choice = matches!(function.name, "min" | "max" | "least" | "greatest");

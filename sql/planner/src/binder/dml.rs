@@ -3,21 +3,20 @@
 use std::collections::BTreeMap;
 
 use sql_syntax::ast::{self, Node as Ast, OnConflictAction, Overriding, SubLinkType, Walk};
-use sql_types::internal::{Datum, Error, Result, Type, sqlstate};
 
-use sql_types::internal::{FunctionKind, function_kind};
+use sql_types::{Datum, Error, FunctionKind, Result, Type, function_kind, sqlstate};
 
 use super::query::{Selection, has_tail, row_width};
 use super::scope::{Clause, Item, Scope, as_wildcard};
 use super::target::Destination;
 use super::{Binder, find_collation};
 use crate::effects::Subject;
-use crate::internal::{
+use crate::metadata::Identity;
+use crate::{
     AccessKind, Assignment, BoundStatement, Comparison, ConflictTarget, ConflictUpdate, Delete,
     Expr, Insert, InsertSource, JoinKind, Node, OnConflict, OutputColumn, Plan, Query, Target,
     Update,
 };
-use crate::metadata::Identity;
 
 type Described = (BoundStatement, Vec<OutputColumn>);
 

@@ -3,7 +3,7 @@
 //! Operators compare and hash text by its bytes. Wherever equal values must meet, the binder gives
 //! them the values' sort keys instead. Where that is not possible, it refuses the statement.
 
-use sql_types::internal::{
+use sql_types::{
     Datum, Error, FrameExclusion, Function, NO_TYPMOD, Result, Type, resolve_function,
 };
 
@@ -12,7 +12,7 @@ use super::coerce::types_of;
 use super::query::Selection;
 use super::scalar::row;
 use super::scope::Item;
-use crate::internal::{
+use crate::{
     AggregateCall, ColumnId, Comparison, Expr, ExprKind, FrameBound, FrameUnits, Node, Plan,
     SetKind, SortKey, WindowCall,
 };

@@ -1,11 +1,11 @@
 //! Reads and assigns the fields of rows and the elements of arrays and JSON documents.
 
 use sql_syntax::ast::{self, Node as Ast};
-use sql_types::internal::{Datum, Error, NO_TYPMOD, Result, Type, resolve_function, sqlstate};
+use sql_types::{Datum, Error, NO_TYPMOD, Result, Type, resolve_function, sqlstate};
 
 use super::Binder;
 use super::scope::Item;
-use crate::internal::{Expr, ExprKind};
+use crate::{Expr, ExprKind};
 
 /// A call of a built-in function whose result type only the binder knows.
 pub(super) fn typed_call(name: &str, args: Vec<Expr>, ty: Type) -> Result<Expr> {
@@ -28,7 +28,7 @@ pub(super) fn fields_of(row: &Expr) -> Result<Vec<Item>> {
                 .collect())
         }
         (_, Some(attributes)) => {
-            let field = |(position, attribute): (i32, sql_types::internal::Attribute)| {
+            let field = |(position, attribute): (i32, sql_types::Attribute)| {
                 Ok(Item::new(
                     &*attribute.name,
                     typed_call(

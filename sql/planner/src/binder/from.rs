@@ -13,9 +13,8 @@ use super::notes::{Qualifier, TableUse, join_key};
 use super::scope::{Item, Relation, RelationKind, Scope, find_item};
 use super::{Binder, MAX_JOINED_RELATIONS};
 use crate::definition::{self, OID_SCHEMA};
-use crate::internal::{AccessKind, Expr, ExprKind, JoinKind, Node, Plan, Query, TableScan};
 use crate::metadata::{Table, TableKind};
-use crate::too_complex;
+use crate::{AccessKind, Expr, ExprKind, JoinKind, Node, Plan, Query, TableScan, too_complex};
 
 /// The names in a query with an outer join that may mean a whole row.
 pub(super) fn row_names(select: &ast::SelectStmt) -> HashSet<String> {

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::mem::{replace, take};
 
 use sql_syntax::ast::{self, GroupingSetKind, Node as Ast};
-use sql_types::internal::{Datum, Error, Result, Type, sqlstate};
+use sql_types::{Datum, Error, Result, Type, sqlstate};
 
 use super::Binder;
 use super::equality::refusal;
@@ -18,11 +18,11 @@ use super::query::check_width;
 use super::scalar::returns_set;
 use super::scope::{Clause, Relation, RelationKind, bare_name};
 use super::select::Targets;
-use crate::internal::{
-    AggregateCall, ColumnId, Expr, ExprKind, JoinKind, Node, Plan, SetKind, SetOperation, TableScan,
-};
 use crate::metadata::{Index, Oid};
-use crate::too_complex;
+use crate::{
+    AggregateCall, ColumnId, Expr, ExprKind, JoinKind, Node, Plan, SetKind, SetOperation,
+    TableScan, too_complex,
+};
 
 /// PostgreSQL's limits.
 const MAX_SETS: usize = 4096;

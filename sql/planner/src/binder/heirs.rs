@@ -5,13 +5,11 @@
 use std::sync::Arc;
 
 use sql_syntax::ast::Node as Ast;
-use sql_types::internal::{Datum, Error, Result, Type};
+use sql_types::{Datum, Error, Result, Type};
 
 use super::{Binder, Inlining, reject};
-use crate::internal::{
-    BoundStatement, ColumnId, Expr, Node, Plan, SetKind, SetOperation, TableScan,
-};
 use crate::metadata::Table;
+use crate::{BoundStatement, ColumnId, Expr, Node, Plan, SetKind, SetOperation, TableScan};
 
 /// By position in `parent`, the column of a row of `heir` that starts at `first`.
 pub(super) fn inherited_columns(parent: &Table, heir: &Table, first: ColumnId) -> Vec<Expr> {

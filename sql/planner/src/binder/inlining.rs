@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::mem::{replace, take};
 
 use sql_syntax::ast::{self, Node as Ast};
-use sql_types::internal::{CastContext, Function, NO_TYPMOD, Result, Type, Volatility, can_cast};
+use sql_types::{CastContext, Function, NO_TYPMOD, Result, Type, Volatility, can_cast};
 
 use super::collation::Derived;
 use super::query::Selection;
@@ -17,9 +17,9 @@ use super::scalar::returns_set;
 use super::scope::{Clause, Item, RelationKind, Scope};
 use super::table_functions::FUNCTION_CLAUSE;
 use super::{Binder, ColumnInfo, MAX_COPIED_NODES, MAX_OPERATORS, Variables};
-use crate::internal::{Access, AccessKind, Expr, ExprKind, OutputColumn, Plan, Query};
 use crate::metadata::Oid;
 use crate::objects::{Language, Object, Routine, RoutineKind};
+use crate::{Access, AccessKind, Expr, ExprKind, OutputColumn, Plan, Query};
 
 /// A function with a longer text is called.
 const BODY_BYTES_MAX: usize = 16 << 10;

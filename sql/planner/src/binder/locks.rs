@@ -5,9 +5,9 @@ use sql_types::{Error, Result, sqlstate};
 
 use super::scope::RelationKind;
 use super::{Binder, reject};
-use crate::internal::{Access, AccessKind, JoinKind, LockWait, Node, Plan, TableScan};
 use crate::locking::TableLock;
 use crate::metadata::TableKind;
+use crate::{Access, AccessKind, JoinKind, LockWait, Node, Plan, TableScan};
 
 /// The tables from which each row of a view or subquery takes exactly one row, or the feature that
 /// prevents locking them.

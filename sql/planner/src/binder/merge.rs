@@ -8,8 +8,8 @@ use sql_types::{Error, Result};
 use super::target::Destination;
 use super::{Binder, reject};
 use crate::effects::{Merge, MergeAction, Subject};
-use crate::internal::{AccessKind, Assignment, Expr, JoinKind, Node, OutputColumn, Plan, Query};
 use crate::objects::Event;
+use crate::{AccessKind, Assignment, Expr, JoinKind, Node, OutputColumn, Plan, Query};
 
 impl Binder<'_> {
     /// Returns the source joined to the target, and what to do with its rows.

@@ -40,7 +40,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use sql_syntax::ast::{self, Node as Ast};
-use sql_types::internal::{Env, Error, NO_TYPMOD, Result, Type, TypeArena};
+use sql_types::{Env, Error, NO_TYPMOD, Result, Type, TypeArena};
 
 use self::collation::Derived;
 pub use self::collation::{
@@ -57,12 +57,12 @@ pub use self::search::find_search_object;
 pub use self::types::{bind_type, type_by_oid};
 use self::with::Cte;
 use crate::effects::{Program, RowCheck};
-use crate::internal::{
-    Access, AccessKind, Bound, BoundStatement, ColumnId, Expr, ModifyingCte, OutputColumn,
-};
 use crate::metadata::{Oid, Table};
 use crate::objects::{Object, Objects};
-use crate::{definition, too_complex};
+use crate::{
+    Access, AccessKind, Bound, BoundStatement, ColumnId, Expr, ModifyingCte, OutputColumn,
+    definition, too_complex,
+};
 
 /// The deepest nesting of expressions, queries and views.
 const MAX_DEPTH: usize = 1000;
@@ -123,18 +123,18 @@ pub trait Catalog {
     }
 
     /// The default collation of the database.
-    fn collation(&self) -> sql_types::internal::Collation {
-        sql_types::internal::Collation::BYTES
+    fn collation(&self) -> sql_types::Collation {
+        sql_types::Collation::BYTES
     }
 
     /// The letters of the database's locale.
-    fn letters(&self) -> sql_types::internal::Letters {
+    fn letters(&self) -> sql_types::Letters {
         Default::default()
     }
 
     /// Fails if some node of the cluster could not bind a stored definition that calls this
     /// built-in function.
-    fn check_storable(&self, _function: &sql_types::internal::Function) -> Result<()> {
+    fn check_storable(&self, _function: &sql_types::Function) -> Result<()> {
         Ok(())
     }
 
@@ -144,11 +144,7 @@ pub trait Catalog {
     }
 
     /// Fails unless the user may make this call, if it is one of a built-in function.
-    fn check_callable(
-        &self,
-        _function: &sql_types::internal::Function,
-        _args: &[Expr],
-    ) -> Result<()> {
+    fn check_callable(&self, _function: &sql_types::Function, _args: &[Expr]) -> Result<()> {
         Ok(())
     }
 

@@ -2,7 +2,7 @@
 
 use sql_syntax::ast::{self, AExprKind, MinMaxOp, Node as Ast, SubLinkType};
 
-use crate::internal::{Expr, ExprKind};
+use crate::{Expr, ExprKind};
 
 /// The name of a result column that has no alias.
 pub fn column_name(expr: &Ast, bound: &Expr) -> Option<String> {

@@ -3,9 +3,7 @@
 use sql_syntax::ast::{
     self, AExprKind, BoolExprType, BoolTestType, Node as Ast, NullTestType, SubLinkType,
 };
-use sql_types::internal::{
-    Datum, Error, Result, Type, cast_is_noop, common_type, resolve_symbol, sqlstate,
-};
+use sql_types::{Datum, Error, Result, Type, cast_is_noop, common_type, resolve_symbol, sqlstate};
 
 use super::coerce::types_of;
 use super::collation::without_clauses;
@@ -14,7 +12,7 @@ use super::query::Selection;
 use super::scalar::{array, fields, is_row_constructor, negate_if};
 use super::scope::Clause;
 use super::{Binder, reject};
-use crate::internal::{Comparison, Expr, ExprKind, Node, SubqueryKind};
+use crate::{Comparison, Expr, ExprKind, Node, SubqueryKind};
 
 /// `x op ALL (s)` is `NOT (NOT (x op y) for ANY y in s)`. Returns the operator for `ANY`, and
 /// whether to negate it.
@@ -188,11 +186,7 @@ impl Binder<'_> {
     }
 
     /// The operators of an extension are found whichever schema it is in.
-    fn resolve_operator(
-        &self,
-        symbol: &str,
-        args: &[Type],
-    ) -> Result<sql_types::internal::Function> {
+    fn resolve_operator(&self, symbol: &str, args: &[Type]) -> Result<sql_types::Function> {
         resolve_symbol(symbol, args, &|extension| {
             extension.is_none_or(|name| self.catalog.objects().extension(name).is_some())
         })
@@ -360,7 +354,7 @@ impl Binder<'_> {
                 "op ANY/ALL (array) requires array on right side",
             )
         })?;
-        let sql_types::internal::Function {
+        let sql_types::Function {
             args: types, ret, ..
         } = self.resolve_operator(symbol, &[left.ty, element])?;
         if ret != Type::Bool {

@@ -2,12 +2,12 @@
 //! followed by the sort keys.
 
 use sql_syntax::ast;
-use sql_types::internal::{Error, Result, Type, resolve_function, sqlstate};
+use sql_types::{Error, Result, Type, resolve_function, sqlstate};
 
 use super::Binder;
 use super::coerce::types_of;
 use super::scope::Clause;
-use crate::internal::{AggregateCall, Expr};
+use crate::{AggregateCall, Expr};
 
 /// The arguments of a call that have one value per group.
 pub(super) fn direct_arguments(call: &mut AggregateCall) -> &mut [Expr] {

@@ -5,9 +5,8 @@ use std::sync::Arc;
 use sql_types::{Error, Result, Type, sqlstate};
 
 use super::Binder;
-use crate::definition;
-use crate::internal::{AccessKind, Expr, TableScan};
 use crate::metadata::Table;
+use crate::{AccessKind, Expr, TableScan, definition};
 
 impl Binder<'_> {
     /// The condition that the existing or the new rows of a scan must meet, unless the user or the

@@ -5,7 +5,7 @@ use sql_types::{Error, NO_TYPMOD, Result, Type, common_type, sqlstate};
 
 use super::scope::{Clause, Item, RelationKind, Scope};
 use super::{Binder, ColumnInfo, MAX_OUTPUT_COLUMNS, reject};
-use crate::internal::{Expr, ExprKind, Node, OutputColumn, Plan, Query, SetKind, SetOperation};
+use crate::{Expr, ExprKind, Node, OutputColumn, Plan, Query, SetKind, SetOperation};
 
 /// A query whose select list is not part of the plan yet, so that its context can still give types
 /// to untyped literals.

@@ -1,12 +1,12 @@
 //! The constructors of user-defined range types, which have the names of their types.
 
 use sql_syntax::ast;
-use sql_types::internal::{CastContext, Error, Result, Type, can_cast, sqlstate};
+use sql_types::{CastContext, Error, Result, Type, can_cast, sqlstate};
 
 use super::fields::typed_call;
 use super::{Binder, bind_type};
+use crate::Expr;
 use crate::definition::OID_SCHEMA;
-use crate::internal::Expr;
 
 impl Binder<'_> {
     /// `None` unless the call has the name of such a type, and the arguments of its constructor.

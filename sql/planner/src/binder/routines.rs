@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use sql_syntax::ast::{self, Node as Ast};
-use sql_types::internal::{
+use sql_types::{
     Error, Function, FunctionKind, NO_TYPMOD, Resolution, Result, Type, Volatility,
     choose_user_operator, resolve_call, resolve_procedure, resolve_spread, sqlstate,
 };
@@ -14,9 +14,9 @@ use super::query::Selection;
 use super::scope::{Clause, Item};
 use super::{Binder, bind_stored};
 use crate::definition::OID_SCHEMA;
-use crate::internal::{Expr, ExprKind, Plan, Query};
 use crate::metadata::{Oid, Table};
 use crate::objects::{Language, Mode, Object, Parameter, Routine, RoutineKind};
+use crate::{Expr, ExprKind, Plan, Query};
 
 /// A routine that the arguments of a call fit, apart from their types.
 struct Candidate<'a> {

@@ -4,8 +4,8 @@ use sql_syntax::ast;
 use sql_types::{Error, Result, Type, sqlstate};
 
 use super::Binder;
-use crate::internal::{Expr, Node, Plan, SortKey};
 use crate::metadata::TableKind;
+use crate::{Expr, Node, Plan, SortKey};
 
 impl Binder<'_> {
     /// `plan` reads the relation whose names were added last.

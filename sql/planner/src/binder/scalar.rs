@@ -1,12 +1,12 @@
 //! Binds scalar expressions.
 
 use sql_syntax::ast::{self, MinMaxOp, Node as Ast, Value};
-use sql_types::internal::{Datum, Error, Result, Type, number_literal, sqlstate};
+use sql_types::{Datum, Error, Result, Type, number_literal, sqlstate};
 
 use super::query::check_width;
 use super::scope::{Clause, as_wildcard};
 use super::{Binder, reject, value_function};
-use crate::internal::{Expr, ExprKind};
+use crate::{Expr, ExprKind};
 
 /// The protocol counts parameters in 16 bits.
 const MAX_PARAMETERS: usize = u16::MAX as usize;

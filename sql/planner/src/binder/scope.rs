@@ -4,17 +4,17 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use sql_syntax::ast::{self, Node as Ast};
-use sql_types::internal::{Datum, Error, Result, Type, sqlstate};
+use sql_types::{Datum, Error, Result, Type, sqlstate};
 
 use super::fields::{field, fields_of};
 use super::notes::{Qualifier, Spelling, column_key};
 use super::{Binder, ColumnInfo, reject};
 
-use crate::internal::{
-    AccessKind, AggregateCall, ColumnId, Expr, ExprKind, OutputColumn, TableScan, WindowCall,
-};
 use crate::metadata::{Table, TableKind};
 use crate::objects::row_type;
+use crate::{
+    AccessKind, AggregateCall, ColumnId, Expr, ExprKind, OutputColumn, TableScan, WindowCall,
+};
 
 const SYSTEM_COLUMNS: [&str; 2] = ["cmin", "cmax"];
 

@@ -1,7 +1,7 @@
 //! The names of text search configurations and dictionaries.
 
 use sql_syntax::ast::Names;
-use sql_types::internal::{
+use sql_types::{
     BuiltinConfiguration, Dictionary, Error, Result, Type, parse_qualified_name, sqlstate,
 };
 

@@ -3,13 +3,13 @@
 use std::mem::take;
 
 use sql_syntax::ast::{self, LimitOption, Node as Ast, Value};
-use sql_types::internal::{Datum, Error, Result, Type, sqlstate};
+use sql_types::{Datum, Error, Result, Type, sqlstate};
 
 use super::query::{Selection, check_width};
 use super::scalar::returns_set;
 use super::scope::{Clause, Item, as_wildcard, bare_name};
 use super::{Binder, column_name, reject};
-use crate::internal::{ColumnId, Expr, ExprKind, Node, Plan, SortKey};
+use crate::{ColumnId, Expr, ExprKind, Node, Plan, SortKey};
 
 /// The select list, followed by the values that only `ORDER BY` or `DISTINCT ON` needs.
 pub(super) struct Targets {
@@ -241,7 +241,7 @@ impl Binder<'_> {
             }
             self.count_operator()?;
             for (_, call) in &mut calls {
-                if let crate::internal::ExprKind::Call(function) = &mut call.kind
+                if let crate::ExprKind::Call(function) = &mut call.kind
                     && self.is_volatile_sql_routine(function)
                 {
                     // In `FROM`, and in other languages, PostgreSQL computes the whole set first.

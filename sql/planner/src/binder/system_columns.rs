@@ -1,14 +1,13 @@
 //! The system columns. Rows have neither an address nor a transaction number here, so `ctid` and
 //! `xmin` are computed from the storage key and the values.
 
-use sql_types::internal::{Datum, Result, Type};
+use sql_types::{Datum, Result, Type};
 
 use super::fields::typed_call;
 use super::scope::{Item, Relation};
 use super::{Binder, reject};
-use crate::ctid;
-use crate::internal::{Expr, ExprKind};
 use crate::metadata::TableKind;
+use crate::{Expr, ExprKind, ctid};
 
 /// A system column, and the ordinary ones that it reveals something about.
 pub(super) struct SystemColumn {

@@ -1,13 +1,13 @@
 //! Binds functions in `FROM`. One that returns rows has a column for each field.
 
 use sql_syntax::ast::{self, Node as Ast};
-use sql_types::internal::{Attribute, Error, Result, Type, UserKind};
+use sql_types::{Attribute, Error, Result, Type, UserKind};
 
 use super::fields::fields_of;
 use super::scalar::returns_set;
 use super::scope::{Clause, Item, RelationKind, Scope};
 use super::{Binder, column_name, reject};
-use crate::internal::{ColumnId, Expr, ExprKind, Node, OutputColumn, Plan, Query, Subquery};
+use crate::{ColumnId, Expr, ExprKind, Node, OutputColumn, Plan, Query, Subquery};
 
 pub(super) const FUNCTION_CLAUSE: Clause = Clause::Sets("functions in FROM");
 

@@ -7,15 +7,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use sql_syntax::ast;
-use sql_types::internal::{Datum, Error, NO_TYPMOD, Result, Type, sqlstate};
+use sql_types::{Datum, Error, NO_TYPMOD, Result, Type, sqlstate};
 
 use super::policies::without_join;
 use super::scope::{Item, RelationKind, Scope};
 use super::{Binder, ColumnInfo};
 use crate::effects::{RowCheck, Subject};
-use crate::internal::{Access, AccessKind, Expr, Node, Plan, TableScan};
 use crate::metadata::{Table, TableKind};
 use crate::objects::{Event, Timing};
+use crate::{Access, AccessKind, Expr, Node, Plan, TableScan};
 
 /// Two rows of the widest table, each with its key.
 const RESERVED_COLUMNS: usize = 2 * 1601;

@@ -7,7 +7,7 @@ use sql_types::{Error, Result, sqlstate};
 
 use super::Binder;
 use super::scope::{Clause, Item, Level, RelationKind, Scope};
-use crate::internal::Expr;
+use crate::Expr;
 
 /// The columns that one term of the query adds.
 #[derive(Default)]

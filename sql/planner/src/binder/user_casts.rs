@@ -1,9 +1,9 @@
 //! Applies the casts that users have defined.
 
-use sql_types::internal::{CastContext, NO_TYPMOD, Result, Type, can_cast};
+use sql_types::{CastContext, NO_TYPMOD, Result, Type, can_cast};
 
 use super::Binder;
-use crate::internal::Expr;
+use crate::Expr;
 
 impl Binder<'_> {
     /// Converts a value with a user-defined cast, if one is allowed in `context`. Otherwise it

@@ -1,14 +1,14 @@
 //! Binds window definitions and frames.
 
 use sql_syntax::ast::{self, Node as Ast, frame};
-use sql_types::internal::{
+use sql_types::{
     CastContext, Error, FrameExclusion, FunctionKind, Result, Type, can_cast, resolve_function,
     sqlstate,
 };
 
 use super::scope::Clause;
 use super::{Binder, reject};
-use crate::internal::{
+use crate::{
     AggregateCall, Expr, ExprKind, FrameBound, FrameUnits, Node, Plan, SortKey, WindowCall,
 };
 

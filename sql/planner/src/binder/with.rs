@@ -10,7 +10,7 @@ use super::from::rename;
 use super::query::{Selection, has_tail};
 use super::scope::Item;
 use super::{Binder, reject};
-use crate::internal::{
+use crate::{
     Expr, ExprKind, JoinKind, ModifyingCte, Node, Plan, Query, SetKind, Subquery, SubqueryKind,
 };
 
@@ -97,7 +97,7 @@ fn count_references(statement: &dyn Walk) -> HashMap<String, usize> {
 /// Keeps only the name and type of a materialized column, so that statements with other column
 /// identifiers can refer to it.
 fn detach(item: &mut Item) {
-    item.expr = Expr::literal(sql_types::internal::Datum::Null, item.expr.ty);
+    item.expr = Expr::literal(sql_types::Datum::Null, item.expr.ty);
 }
 
 impl Binder<'_> {

@@ -1,14 +1,12 @@
 //! The condition that the rows of a partition meet, as a definition over its columns and in the
 //! form that PostgreSQL gives it.
 
-use sql_types::internal::{
-    Collation, Datum, DefaultEnv, Error, NO_TYPMOD, Result, Type, quote_ident,
-};
+use sql_types::{Collation, Datum, DefaultEnv, Error, NO_TYPMOD, Result, Type, quote_ident};
 
 use super::{Piece, Printer, pieces};
+use crate::Catalog;
 use crate::binder::bind_stored;
 use crate::binder::notes::Notes;
-use crate::internal::Catalog;
 use crate::metadata::{IndexKey, IndexValue, Oid, Table};
 use crate::objects::{Constant, PartitionBound, RangeLimit};
 

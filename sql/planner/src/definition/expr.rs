@@ -4,7 +4,7 @@ use sql_syntax::ast::{
     self, AExprKind, BoolExprType, BoolTestType, CoercionForm, MinMaxOp, Node as Ast, NullTestType,
     SubLinkType, Value,
 };
-use sql_types::internal::{Datum, NO_TYPMOD, Result, Type, number_literal, quote_ident};
+use sql_types::{Datum, NO_TYPMOD, Result, Type, number_literal, quote_ident};
 
 use super::{Name, Piece, Printer, quote_string};
 use crate::binder::notes::{Qualifier, Spelling, column_key, type_key};

@@ -14,13 +14,13 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use serde::{Deserialize, Serialize};
 use sql_syntax::ast;
-use sql_types::internal::{Env, Error, Result, quote_ident};
+use sql_types::{Env, Error, Result, quote_ident};
 
 pub use self::bounds::{Purpose, of_partition_bounds};
 use crate::binder::notes::{Notes, Qualifier};
-use crate::internal::{Access, Catalog};
 use crate::metadata::{Oid, Table};
 use crate::objects::Constant;
+use crate::{Access, Catalog};
 
 /// The schema under which text for the binder names an object by its OID.
 pub(crate) const OID_SCHEMA: &str = "pg_oid";

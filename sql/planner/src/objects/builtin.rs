@@ -4,7 +4,7 @@
 //! [`SYSTEM_OWNER`], so dropping or renaming a role never moves it.
 
 use serde::{Deserialize, Serialize};
-use sql_types::internal::{Function, Signature, Type};
+use sql_types::{Function, Signature, Type};
 
 use crate::acl::{PARAMETER_PRIVILEGES, SCHEMA_PRIVILEGES, TABLE_PRIVILEGES};
 use crate::metadata::Privilege::{self, Create, Execute, Select, Usage};

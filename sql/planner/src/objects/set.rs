@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, LazyLock};
 
 use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
-use sql_types::internal::{ARRAY_OID_OFFSET, Attribute, Collation, Type, TypeArena, UserKind};
+use sql_types::{ARRAY_OID_OFFSET, Attribute, Collation, Type, TypeArena, UserKind};
 
 use super::{Builtin, Cast, Definition, Groups, IndexOptions, Object, RelationOptions, counted};
 use crate::acl::AccessList;

@@ -8,10 +8,10 @@ use pgwire::messages::data::ParameterDescription;
 use pgwire::messages::extendedquery::{
     BindComplete, CloseComplete, ParseComplete, PortalSuspended,
 };
-use sql_executor::internal::{
+use sql_executor::{
     Outcome, Prepared, Row, Rows, Session, Status, is_plain_parameter, leave_io_thread,
 };
-use sql_types::internal::{Budget, Datum, Error, Result, Type, TypeArena, sqlstate};
+use sql_types::{Budget, Datum, Error, Result, Type, TypeArena, sqlstate};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Instant;

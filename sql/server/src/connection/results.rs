@@ -11,9 +11,9 @@ use pgwire::messages::copy::{
 use pgwire::messages::data::{
     MESSAGE_TYPE_BYTE_DATA_ROW, MESSAGE_TYPE_BYTE_ROW_DESCRITION, NoData,
 };
-use sql_executor::internal::{CopyIn, CopyOptions, Outcome, Rows};
+use sql_executor::{CopyIn, CopyOptions, Outcome, Rows};
 use sql_planner::OutputColumn;
-use sql_types::internal::{Charset, Error, Result, row_size, sqlstate};
+use sql_types::{Charset, Error, Result, row_size, sqlstate};
 
 /// COPY inserts a batch when it reaches either size. Larger batches of decoded rows do not fit in
 /// the CPU's cache.

@@ -7,7 +7,7 @@
 
 use super::SHORT_MESSAGE_BYTES;
 use crate::wire::Wire;
-use sql_executor::internal::Session;
+use sql_executor::Session;
 use sql_types::Result;
 
 /// A message's type and length.

@@ -7,9 +7,8 @@ use std::sync::Arc;
 
 use bytes::{Buf, BytesMut};
 use memchr::{memchr2, memchr3};
-use sql_executor::internal::{Context, Row};
-use sql_types::Budget;
-use sql_types::internal::{Datum, Env, Error, Result, Type, sqlstate, utf8};
+use sql_executor::{Context, Row};
+use sql_types::{Budget, Datum, Env, Error, Result, Type, sqlstate, utf8};
 
 use super::jsonl::Members;
 use super::{

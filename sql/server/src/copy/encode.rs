@@ -4,7 +4,7 @@ use super::{
     BINARY_SIGNATURE, BINARY_TRAILER, END_MARKER, ESCAPES, Format, Header, Layout, jsonl, parquet,
 };
 use crate::wire::encode_row;
-use sql_types::internal::{Datum, Env, Memory, Result};
+use sql_types::{Datum, Env, Memory, Result};
 
 /// Each method appends to `out` what is ready to be sent.
 pub(crate) enum Encoder<'a> {

@@ -6,7 +6,7 @@ use std::fmt;
 
 use serde::de::{Deserializer, IgnoredAny, MapAccess, Visitor};
 use serde_json::value::RawValue;
-use sql_types::internal::{Datum, Env, Error, Function, Result, Type, resolve_function, sqlstate};
+use sql_types::{Datum, Env, Error, Function, Result, Type, resolve_function, sqlstate};
 
 use super::{Layout, extra_data};
 

@@ -43,9 +43,9 @@ mod tests {
 
     use rand::rngs::StdRng;
     use rand::{RngExt, SeedableRng};
-    use sql_executor::internal::Row;
+    use sql_executor::Row;
     use sql_planner::OutputColumn;
-    use sql_types::internal::{Datum, DefaultEnv, Memory, Result, Type};
+    use sql_types::{Datum, DefaultEnv, Memory, Result, Type};
 
     use super::*;
     use crate::copy::{Direction, Layout};

@@ -3,7 +3,7 @@
 //! A statement only adds itself to a bounded queue. A task removes the constants from its text and
 //! sends it. Each reply has the engine's current settings.
 
-use sql_executor::internal::normalize;
+use sql_executor::normalize;
 use sql_storage::Storage;
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering::Relaxed;

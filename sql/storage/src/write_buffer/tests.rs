@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::Place;
-use sql_types::internal::MemoryPool;
+use sql_types::MemoryPool;
 use std::collections::BTreeMap;
 
 type Writes = BTreeMap<Bytes, Option<Bytes>>;

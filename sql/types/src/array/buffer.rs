@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::{Dimension, ShapedArray};
-use crate::internal::Datum;
+use crate::Datum;
 use crate::limits::check_size;
 
 /// The last subscript that an array can have.

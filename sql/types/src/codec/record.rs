@@ -18,7 +18,7 @@ use super::{
     take_varint,
 };
 use crate::array::{Dimension, ShapedArray};
-use crate::internal::{Datum, Field, Type};
+use crate::{Datum, Field, Type};
 
 /// Marks a row whose fields would otherwise be read as another value.
 ///

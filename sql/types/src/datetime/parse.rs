@@ -7,7 +7,7 @@ use super::{
     check_date, check_timestamp, days_from_civil, split, time_of_day, timestamp,
 };
 use crate::error::error;
-use crate::internal::{Datum, Env, Result, Type, cast};
+use crate::{Datum, Env, Result, Type, cast};
 
 pub(super) const MAX_INPUT_BYTES: usize = 256;
 pub(crate) const OFFSET_HOURS_MAX: i64 = 15;

@@ -9,7 +9,7 @@ use super::{
     Civil, DAY, EPOCH, SECOND, UNIX_EPOCH, abbreviations, check_timestamp, is_finite, split,
 };
 use crate::error::error;
-use crate::internal::{Env, Result, Type};
+use crate::{Env, Result, Type};
 
 /// `chrono-tz` lists transitions up to this year.
 const LAST_LISTED_YEAR: i32 = 2099;
@@ -192,10 +192,10 @@ pub(crate) fn format_offset(offset: i64, with_minutes: bool) -> String {
 }
 
 /// The rows of `pg_timezone_abbrevs` at this time. Whether one means summer time is not recorded.
-pub(crate) fn abbreviations_at(utc: i64) -> Vec<Vec<crate::internal::Datum>> {
+pub(crate) fn abbreviations_at(utc: i64) -> Vec<Vec<crate::Datum>> {
     let describe = |name: &str| {
         let micros = TimeZone::lookup(name).ok()?.offset_at(utc) * SECOND;
-        let offset = crate::internal::Interval {
+        let offset = crate::Interval {
             months: 0,
             days: 0,
             micros,
@@ -203,20 +203,20 @@ pub(crate) fn abbreviations_at(utc: i64) -> Vec<Vec<crate::internal::Datum>> {
         Some(vec![
             name.to_uppercase().into(),
             offset.into(),
-            crate::internal::Datum::Null,
+            crate::Datum::Null,
         ])
     };
     super::abbreviations::all().filter_map(describe).collect()
 }
 
 /// The rows of `pg_timezone_names` at this time.
-pub(crate) fn zones_at(utc: i64) -> Vec<Vec<crate::internal::Datum>> {
+pub(crate) fn zones_at(utc: i64) -> Vec<Vec<crate::Datum>> {
     use chrono_tz::OffsetComponents;
     let time = DateTime::from_timestamp_micros(utc - UNIX_EPOCH).unwrap_or_default();
     let describe = |zone: &Tz| {
         let offset = zone.offset_from_utc_datetime(&time.naive_utc());
         let micros = i64::from(offset.fix().local_minus_utc()) * SECOND;
-        let interval = crate::internal::Interval {
+        let interval = crate::Interval {
             months: 0,
             days: 0,
             micros,

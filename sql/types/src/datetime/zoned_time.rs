@@ -5,7 +5,7 @@ use super::parse::OFFSET_HOURS_MAX;
 use super::{DAY, SECOND, format_offset, format_time};
 use crate::error::{ensure, error};
 use crate::format::Format;
-use crate::internal::{Datum, Error, Result, Type};
+use crate::{Datum, Error, Result, Type};
 
 #[derive(Clone, Copy)]
 pub(crate) struct ZonedTime {

@@ -6,9 +6,9 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use super::registry::{Body, Registry};
 use super::{Call, Rows};
 use crate::error::error;
-use crate::internal::{Charset, Datum, Error, Result, Type};
+use crate::{Charset, Datum, Error, Result, Type};
 
-/// Evaluated by [`Env::call`](crate::internal::Env::call).
+/// Evaluated by [`Env::call`](crate::Env::call).
 const OF_SERVER: &str = "
     pg_export_snapshot() text volatile; pg_blocking_pids(int4) _int4 volatile;
     txid_current_if_assigned() int8 stable; pg_sequence_last_value(regclass) int8 volatile;

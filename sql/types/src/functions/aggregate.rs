@@ -9,8 +9,8 @@ use super::string::join;
 use super::{Call, Function, json_build};
 use crate::cast::fit_float;
 use crate::error::ensure;
-use crate::internal::{Datum, DefaultEnv, Env, Numeric, Result, Type, cast};
 use crate::limits::check_document_size;
+use crate::{Datum, DefaultEnv, Env, Numeric, Result, Type, cast};
 
 /// Adds the arguments of a row to a state.
 pub(super) type Step = fn(&Call, &mut Vec<Datum>) -> Result<()>;

@@ -7,7 +7,7 @@ use super::string::{join, split};
 use super::{Call, Rows, single_column};
 use crate::array::{self, Dimension};
 use crate::error::{ensure, error};
-use crate::internal::{Datum, Result, Type};
+use crate::{Datum, Result, Type};
 
 pub(super) fn register(r: &mut Registry) {
     r.scalar("array_subscript(anyarray, int4...) anyelement", |c| {

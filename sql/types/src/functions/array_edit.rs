@@ -5,7 +5,7 @@ use super::array::{items, shape};
 use super::registry::Registry;
 use crate::array::{self, Dimension, build};
 use crate::error::{ensure, error};
-use crate::internal::{Datum, Error, Result};
+use crate::{Datum, Error, Result};
 
 pub(super) fn register(r: &mut Registry) {
     r.scalar(

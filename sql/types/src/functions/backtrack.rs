@@ -13,8 +13,8 @@ use regex_automata::util::primitives::StateID;
 
 use super::lookaround::{Group, Lookaround, Search, consume};
 use super::submatch::Captures;
-use crate::internal::{Env, Error, Result};
 use crate::limits::check_size;
+use crate::{Env, Error, Result};
 
 const VISITS_RETAINED_MAX: usize = 100_000;
 

@@ -6,7 +6,7 @@ use super::registry::Registry;
 use super::string::range;
 use crate::cast::fit_integer;
 use crate::error::ensure;
-use crate::internal::{Datum, Result, Type, utf8};
+use crate::{Datum, Result, Type, utf8};
 
 pub(super) fn register(r: &mut Registry) {
     r.scalar("position(T, T) int4 for bytea bit", |c| {

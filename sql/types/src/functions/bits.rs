@@ -2,9 +2,8 @@
 
 use super::Call;
 use super::registry::Registry;
-use crate::bits;
 use crate::error::ensure;
-use crate::internal::{Datum, Result};
+use crate::{Datum, Result, bits};
 
 pub(super) fn register(r: &mut Registry) {
     r.scalar("length bit_length(bit) int4", |c| {

@@ -3,7 +3,7 @@
 
 use super::registry::Registry;
 use super::{Call, Function, resolve_function};
-use crate::internal::{Datum, Result, Type};
+use crate::{Datum, Result, Type};
 
 pub(super) fn register(r: &mut Registry) {
     let scalars = "regexp_match regexp_split_to_array(citext, citext, text?) _text in:citext;

@@ -10,7 +10,7 @@ use super::Call;
 use super::registry::{Body, Registry};
 use super::string::octets;
 use crate::error::{ensure, error};
-use crate::internal::{Datum, Error, Result};
+use crate::{Datum, Error, Result};
 
 /// Hashing cannot be cancelled, and takes about a second at this cost.
 const BCRYPT_COST_MAX: u32 = 14;

@@ -8,7 +8,7 @@ use sha2::{Digest, Sha256};
 use super::Call;
 use super::registry::Registry;
 use crate::codec::encode_row;
-use crate::internal::{Datum, Result};
+use crate::{Datum, Result};
 
 /// Clients compare `ctid` with constants such as `'(0,0)'`, which are read as `bytea`. Every row
 /// then sorts just after PostgreSQL's first address, so ranges of addresses that cover a table

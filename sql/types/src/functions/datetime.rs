@@ -11,7 +11,7 @@ use crate::datetime::{
     format_timestamp, is_finite, midnight, now, split, time_of_day, timestamp,
 };
 use crate::error::{ensure, error};
-use crate::internal::{Datum, Interval, Result, TimeZone, Type, cast};
+use crate::{Datum, Interval, Result, TimeZone, Type, cast};
 
 pub(super) fn register(r: &mut Registry) {
     register_operators(r);

@@ -11,7 +11,7 @@ use crate::datetime::{
     days_from_civil, is_finite, midnight, split, timestamp,
 };
 use crate::error::error;
-use crate::internal::{Datum, Error, Interval, Numeric, Result, TimeZone};
+use crate::{Datum, Error, Interval, Numeric, Result, TimeZone};
 
 pub(super) fn register(r: &mut Registry) {
     r.scalar(

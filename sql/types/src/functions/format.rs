@@ -4,8 +4,8 @@ use super::Call;
 use super::string::{length, quote_nullable, repeat};
 use crate::datetime::take_while;
 use crate::error::{ensure, error};
-use crate::internal::{Datum, Error, Result, Type, quote_ident};
 use crate::limits::check_size;
+use crate::{Datum, Error, Result, Type, quote_ident};
 
 /// Expands specifiers of the form `%[position$][-][width]type`. The width can be `*` or
 /// `*position$`, which take it from an argument.

@@ -5,7 +5,7 @@ use rphonetic::{DoubleMetaphone, Encoder};
 use super::Call;
 use super::registry::Registry;
 use crate::error::ensure;
-use crate::internal::{Datum, Result};
+use crate::{Datum, Result};
 
 /// As in PostgreSQL. The work is quadratic.
 const CHARACTERS_MAX: usize = 255;

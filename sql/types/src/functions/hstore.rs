@@ -6,8 +6,8 @@ use super::registry::Registry;
 use super::{Call, single_column};
 use crate::error::{ensure, error};
 use crate::hstore::{build, of_array, of_values, pairs};
-use crate::internal::{Datum, Dimension, Field, Json, NO_TYPMOD, Result};
 use crate::json::{quote, validate};
+use crate::{Datum, Dimension, Field, Json, NO_TYPMOD, Result};
 
 pub(super) fn register(r: &mut Registry) {
     r.scalar("->(hstore, text) text in:hstore", |c| {

@@ -4,12 +4,11 @@ use super::Call;
 use super::json_query::position;
 use super::registry::Registry;
 use super::string::join;
-use crate::array;
 use crate::datetime::{format_date, format_timestamp};
 use crate::error::{ensure, error};
-use crate::internal::{Datum, Env, Json, Result, TimeZone, Type};
 use crate::json::{Shallow, quote};
 use crate::limits::{check_depth, check_size};
+use crate::{Datum, Env, Json, Result, TimeZone, Type, array};
 
 pub(super) fn register(r: &mut Registry) {
     r.scalar(

@@ -7,9 +7,9 @@ use super::registry::Registry;
 use super::{Call, single_column};
 use crate::env::Progress;
 use crate::error::error;
-use crate::internal::{Datum, Json, Result, Type};
 use crate::json::Shallow;
 use crate::limits::check_depth;
+use crate::{Datum, Json, Result, Type};
 
 pub(super) fn register(r: &mut Registry) {
     r.scalar(

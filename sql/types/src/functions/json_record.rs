@@ -6,8 +6,8 @@ use super::registry::Registry;
 use super::{Call, Rows, single_column};
 use crate::array::DIMENSIONS_MAX;
 use crate::error::{ensure, error};
-use crate::internal::{Datum, Env, Result, Type};
 use crate::json::Shallow;
+use crate::{Datum, Env, Result, Type};
 
 pub(super) fn register(r: &mut Registry) {
     // The binder takes the result type of those that return `record` from the column definition

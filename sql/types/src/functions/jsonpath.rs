@@ -3,9 +3,9 @@
 use super::registry::Registry;
 use super::{Call, array};
 use crate::error::{ensure, error};
-use crate::internal::{Datum, Json, Result};
 use crate::jsonpath::{Evaluator, Path, is_suppressible};
 use crate::limits::{check_depth, check_size};
+use crate::{Datum, Json, Result};
 
 pub(super) fn register(r: &mut Registry) {
     r.scalar(

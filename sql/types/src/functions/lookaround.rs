@@ -15,8 +15,8 @@ use super::backtrack::Backtracker;
 use super::preference::{Preference, is_quantifier};
 use super::regex::{MAX_AUTOMATON_BYTES, invalid, too_complex};
 use crate::env::Progress;
-use crate::internal::{Env, Letters, Result};
 use crate::limits::check_size;
+use crate::{Env, Letters, Result};
 
 /// The tokens that begin a constraint.
 pub(super) const OPENERS: [&str; 4] = ["(?=", "(?!", "(?<=", "(?<!"];

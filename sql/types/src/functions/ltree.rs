@@ -4,8 +4,8 @@ use super::Call;
 use super::registry::Registry;
 use crate::error::ensure;
 use crate::format::stored_text;
-use crate::internal::{Datum, Result, Type};
 use crate::ltree::{Pattern, Search, labels, parse_path};
+use crate::{Datum, Result, Type};
 
 /// An array among the operands passes if one of its elements does. Each operator also has a form
 /// with `^`, which never uses an index.

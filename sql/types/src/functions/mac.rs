@@ -2,7 +2,7 @@
 
 use super::Call;
 use super::registry::Registry;
-use crate::internal::{Datum, Result};
+use crate::{Datum, Result};
 
 /// The bytes that name the manufacturer.
 const PREFIX_BYTES: usize = 3;

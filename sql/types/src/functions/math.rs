@@ -13,7 +13,7 @@ use super::registry::{Body, Registry, Scalar};
 use super::{Call, Rows, single_column};
 use crate::cast::{fit_float, fit_integer};
 use crate::error::ensure;
-use crate::internal::{Datum, Error, Numeric, Result, Type};
+use crate::{Datum, Error, Numeric, Result, Type};
 
 const INTEGER_PAIRS: &[&str] = &[
     "(T, T) T for int4 int8 int2",

@@ -65,8 +65,8 @@ pub use resolve::{
 };
 pub(crate) use unicode::without_accents;
 
-use crate::internal::{Datum, Env, Error, Interval, Json, Numeric, Result, Type, TypeArena};
 use crate::limits::check_result_size;
+use crate::{Datum, Env, Error, Interval, Json, Numeric, Result, Type, TypeArena};
 
 /// A call on larger values takes longer than checking for an interrupt.
 const LARGE_VALUE_BYTES: usize = 256;
@@ -409,6 +409,6 @@ impl<'a> Call<'a> {
     }
 
     fn cast(&self, index: usize, to: Type) -> Result<Datum> {
-        crate::internal::cast(self.args[index].clone(), self.ty(index), to, self.env)
+        crate::cast(self.args[index].clone(), self.ty(index), to, self.env)
     }
 }

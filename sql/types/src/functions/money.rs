@@ -4,8 +4,8 @@ use super::Call;
 use super::math::divisor;
 use super::registry::Registry;
 use crate::cast::float_to_int;
-use crate::internal::{Datum, Error, Result};
 use crate::money::checked;
+use crate::{Datum, Error, Result};
 
 pub(super) fn register(r: &mut Registry) {
     r.scalar("+(money, money) money", |c| {

@@ -5,9 +5,9 @@ use super::aggregate::collect;
 use super::range::{bound_property, relation};
 use super::registry::Registry;
 use super::{Call, array};
-use crate::internal::{Datum, Result};
 use crate::multirange::{Span, pack, ranges};
 use crate::range::{self, Bound, bounds};
+use crate::{Datum, Result};
 
 const CONSTRUCTORS: &str = "multirange(anyrange) anymultirange;
     int4multirange(int4range?...) int4multirange; int8multirange(int8range?...) int8multirange;

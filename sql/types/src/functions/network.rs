@@ -3,8 +3,8 @@
 use super::Call;
 use super::registry::Registry;
 use crate::error::{ensure, error};
-use crate::internal::{Datum, Result, Type};
 use crate::network::Network;
+use crate::{Datum, Result, Type};
 
 pub(super) fn register(r: &mut Registry) {
     r.scalar("<< <<= >> >>= &&(inet, inet) bool", |c| {

@@ -2,7 +2,7 @@
 
 use super::registry::Registry;
 use super::{Call, resolve_operator};
-use crate::internal::{Datum, Result};
+use crate::{Datum, Result};
 
 pub(super) fn register(r: &mut Registry) {
     r.scalar(

@@ -10,8 +10,8 @@ use super::string::length;
 use super::submatch::Captures;
 use crate::env::Progress;
 use crate::error::{ensure, error};
-use crate::internal::{Datum, Result};
 use crate::limits::check_size;
+use crate::{Datum, Result};
 
 pub(super) fn register(r: &mut Registry) {
     r.scalar("~~ !~~(T, text) bool for text bpchar name", |c| {

@@ -3,8 +3,8 @@
 use super::Call;
 use super::registry::Registry;
 use crate::error::{ensure, error};
-use crate::internal::{Datum, Result};
 use crate::range::{Bound, bounds, build, pack};
+use crate::{Datum, Result};
 
 const CONSTRUCTORS: &str =
     "int4range(int4, int4, text?) int4range nullable; int8range(int8, int8, text?) int8range \

@@ -18,7 +18,7 @@ use super::lookaround::{Lookaround, OPENERS, back_reference};
 use super::posix_syntax::{Syntax, to_advanced};
 use super::submatch::{Captures, Submatcher};
 use crate::error::{ensure, error};
-use crate::internal::{Env, Error, Letters, Result};
+use crate::{Env, Error, Letters, Result};
 
 const CACHED_PER_THREAD: usize = 16;
 const MAX_PATTERN_BYTES: usize = 32 << 10;

@@ -18,7 +18,7 @@ use std::sync::LazyLock;
 
 use super::aggregate::Aggregate;
 use super::{Call, FunctionKind, Rows, Volatility};
-use crate::internal::{Datum, Result, Type};
+use crate::{Datum, Result, Type};
 
 /// The name of every overload that stands for a user-defined function.
 pub(super) const ROUTINE: &str = "routine";

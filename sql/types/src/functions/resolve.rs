@@ -3,9 +3,8 @@
 use super::registry::{Body, Overload, Parameter, REGISTRY, ROUTINE, Registry};
 use super::{Function, FunctionKind, system};
 use crate::error::{ensure, error};
-use crate::internal::Datum;
 use crate::types::Category;
-use crate::{CastContext, Error, Result, Type, can_cast, common_type};
+use crate::{CastContext, Datum, Error, Result, Type, can_cast, common_type};
 
 /// How the function of this name is evaluated, if it exists.
 pub fn function_kind(name: &str) -> Option<FunctionKind> {

@@ -3,8 +3,8 @@
 use super::Call;
 use super::registry::Registry;
 use crate::error::{ensure, error};
-use crate::internal::{Datum, Field, Result};
 use crate::limits::check_size;
+use crate::{Datum, Field, Result};
 
 const MAX_ROW_DEPTH: u32 = 8;
 

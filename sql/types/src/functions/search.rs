@@ -5,13 +5,13 @@ use std::collections::HashSet;
 use super::registry::Registry;
 use super::{Call, json_build};
 use crate::error::{ensure, error};
-use crate::internal::{Datum, Json, Result, Type};
 use crate::json::Shallow;
 use crate::limits::check_depth;
 use crate::search::{
     Configuration, DEFAULT_WEIGHTS, Dictionary, Lookup, Query, TokenType, Vector, WEIGHT_LETTERS,
     headline, parse_weight, rank, rank_by_cover,
 };
+use crate::{Datum, Json, Result, Type};
 
 pub(super) fn register(r: &mut Registry) {
     r.scalar("get_current_ts_config() regconfig stable", |c| {

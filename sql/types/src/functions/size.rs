@@ -6,7 +6,7 @@ use super::Call;
 use super::registry::Registry;
 use crate::cast::fit_integer;
 use crate::error::error;
-use crate::internal::{Datum, Numeric, Result, Type};
+use crate::{Datum, Numeric, Result, Type};
 
 /// Each is 1,024 times the one before.
 const UNITS: [&str; 6] = ["bytes", "kB", "MB", "GB", "TB", "PB"];

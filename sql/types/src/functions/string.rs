@@ -11,9 +11,9 @@ use super::Call;
 use super::registry::Registry;
 use crate::cast::fit_integer;
 use crate::error::{ensure, error};
-use crate::internal::{Result, Type, quote_ident, quote_literal, utf8};
 use crate::limits::check_document_size;
 use crate::text::{decode_hex, escape_byte, unescape_bytes};
+use crate::{Result, Type, quote_ident, quote_literal, utf8};
 
 /// Base64 output has a line break after every 76 characters, which encode this many bytes.
 const BASE64_LINE_BYTES: usize = 57;
@@ -287,8 +287,8 @@ fn register_bytes(r: &mut Registry) {
     });
 }
 
-fn charset(name: &str) -> Result<crate::internal::Charset> {
-    crate::internal::Charset::named(name).ok_or_else(|| {
+fn charset(name: &str) -> Result<crate::Charset> {
+    crate::Charset::named(name).ok_or_else(|| {
         crate::error::error!(INVALID_PARAMETER_VALUE, "invalid encoding name \"{name}\"")
     })
 }

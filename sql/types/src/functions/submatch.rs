@@ -18,7 +18,7 @@ use regex_automata::{Anchored, Input, MatchKind};
 use super::preference::{Preference, bounds, is_quantifier};
 use super::regex::{MAX_AUTOMATON_BYTES, invalid, too_complex, unsupported};
 use crate::env::Progress;
-use crate::internal::{Env, Error, Result};
+use crate::{Env, Error, Result};
 
 /// The limit on all automata of one pattern, with their caches full.
 const MAX_TOTAL_BYTES: usize = 16 << 20;

@@ -1,9 +1,9 @@
 //! Functions that describe the session and the catalog. Most are evaluated by
-//! [`Env::call`](crate::internal::Env::call).
+//! [`Env::call`](crate::Env::call).
 
 use super::Call;
 use super::registry::{Body, Registry};
-use crate::internal::{Datum, NO_TYPMOD, Result, Type};
+use crate::{Datum, NO_TYPMOD, Result, Type};
 
 const SESSION_FUNCTIONS: &str = "
     current_database current_schema session_user() name stable; current_schemas(bool) _name \
@@ -183,7 +183,7 @@ pub(super) fn register(r: &mut Registry) {
     });
     r.scalar("format_type(oid, int4) text nullable", format_type);
     r.scalar("pg_encoding_to_char(int4) name", |c| {
-        Ok(crate::internal::Charset::numbered(c.int(0)?)
+        Ok(crate::Charset::numbered(c.int(0)?)
             .map_or("", |charset| charset.name)
             .into())
     });

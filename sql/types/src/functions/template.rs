@@ -2,10 +2,10 @@
 
 use super::registry::Registry;
 use crate::datetime::{check_date, is_finite, timestamp};
-use crate::internal::{Datum, NO_TYPMOD, TimeZone, Type};
 use crate::template::{
     Strictness, format_interval, format_number, format_timestamp, parse_number, parse_timestamp,
 };
+use crate::{Datum, NO_TYPMOD, TimeZone, Type};
 
 pub(super) fn register(r: &mut Registry) {
     r.scalar(

@@ -5,8 +5,8 @@ use std::collections::HashSet;
 use super::Call;
 use super::registry::Registry;
 use crate::env::Progress;
-use crate::internal::{Datum, Result};
 use crate::trigram::{Trigram, threshold, words};
+use crate::{Datum, Result};
 
 pub(super) fn register(r: &mut Registry) {
     r.scalar("show_trgm(text) _text in:pg_trgm", |c| {

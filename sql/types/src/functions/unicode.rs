@@ -6,8 +6,8 @@ use icu_properties::props::GeneralCategory;
 use super::Call;
 use super::registry::Registry;
 use crate::error::error;
-use crate::internal::{Collation, Datum, Result, utf8};
 use crate::locale::category;
+use crate::{Collation, Datum, Result, utf8};
 
 /// The characters that `unaccent` replaces although they have no decomposition into ASCII. Each is
 /// followed by its replacement.

@@ -5,8 +5,8 @@ use super::Call;
 use super::aggregate::Aggregate;
 use super::registry::{Body, Registry};
 use crate::error::ensure;
-use crate::internal::{Datum, Result};
 use crate::vector::{build, elements, round_to, to_array};
+use crate::{Datum, Result};
 
 pub(super) fn register(r: &mut Registry) {
     r.scalar(

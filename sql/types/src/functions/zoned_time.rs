@@ -4,7 +4,7 @@ use super::Call;
 use super::datetime::named_zone;
 use super::registry::Registry;
 use crate::datetime::{DAY, SECOND, TimeZone, ZonedTime, is_finite, midnight, timestamp};
-use crate::internal::{Datum, Result, Type, cast};
+use crate::{Datum, Result, Type, cast};
 
 pub(super) fn register(r: &mut Registry) {
     r.scalar("current_time(int4?) timetz stable", |c| {

@@ -9,9 +9,9 @@ use std::collections::BTreeMap;
 
 use super::{Search, Term};
 use crate::geometry::{EPSILON, Rectangle};
-use crate::internal::{Datum, Result, Type};
 use crate::network::Network;
 use crate::range::{Bound, bounds};
+use crate::{Datum, Result, Type};
 
 /// The term of an empty range. It is greater than every level.
 const EMPTY: u8 = 0x7f;

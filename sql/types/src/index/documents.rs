@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::{Search, Term, hash_term};
 use crate::hash::hash_bytes;
-use crate::internal::{Datum, Json};
+use crate::{Datum, Json};
 
 /// The term of an array without elements. It is as long as a hash.
 const EMPTY_ARRAY: [u8; 8] = [0; 8];

@@ -15,7 +15,7 @@ pub use self::cells::lock_cells;
 use crate::codec::encode_key;
 use crate::error::{ensure, error};
 use crate::hash::hash_bytes;
-use crate::internal::{Datum, Env, Letters, Result, Type};
+use crate::{Datum, Env, Letters, Result, Type};
 
 pub type Term = Vec<u8>;
 

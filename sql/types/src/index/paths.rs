@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use super::{Search, TERM_BYTES_MAX, Term};
 use crate::format::stored_text;
-use crate::internal::{Datum, Result};
 use crate::ltree::Pattern;
+use crate::{Datum, Result};
 
 fn prefix(path: &str) -> Term {
     path.bytes().take(TERM_BYTES_MAX).collect()

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use super::{Search, TERM_BYTES_MAX, Term};
-use crate::internal::{Datum, Env, Letters, Result};
 use crate::search::{Operator, Query, Vector};
 use crate::trigram::{threshold, trigrams, words};
+use crate::{Datum, Env, Letters, Result};
 
 pub(super) fn lexeme_terms(vector: &Datum) -> Result<BTreeSet<Term>> {
     Ok(Vector::parse(vector.as_str().unwrap_or_default())?

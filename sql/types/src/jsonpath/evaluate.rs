@@ -9,8 +9,8 @@ use bigdecimal::RoundingMode;
 use super::{Chain, Item, LAST_LEVEL, Path, Start, Step};
 use crate::env::Progress;
 use crate::error::{ensure, error};
-use crate::internal::{Env, Error, Json, Result, sqlstate};
 use crate::limits::check_size;
+use crate::{Env, Error, Json, Result, sqlstate};
 
 /// `Break` once the consumer has seen enough.
 pub(super) type Flow = Result<ControlFlow<()>>;

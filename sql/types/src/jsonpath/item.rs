@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use crate::datetime::{ZonedTime, format_date, format_time, format_timestamp};
-use crate::internal::{Datum, Json, Numeric, Result, TimeZone, Type};
+use crate::{Datum, Json, Numeric, Result, TimeZone, Type};
 
 #[derive(Clone)]
 pub(crate) enum Item<'a> {

@@ -8,9 +8,9 @@ use super::Item;
 use super::evaluate::{Evaluator, Scope};
 use crate::datetime::{ZonedTime, check_date, timestamp};
 use crate::error::{ensure, error};
-use crate::internal::{Datum, Json, NO_TYPMOD, Numeric, Result, TimeZone, Type};
 use crate::template::{Strictness, parse_timestamp};
 use crate::text::parse_float;
+use crate::{Datum, Json, NO_TYPMOD, Numeric, Result, TimeZone, Type};
 
 impl<'a> Evaluator<'a> {
     pub(super) fn method(

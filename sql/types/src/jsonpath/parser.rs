@@ -4,7 +4,7 @@ use super::lexer::{Token, syntax_error, tokenize};
 use super::{Chain, LAST_LEVEL, Path, Predicate, Start, Step, regex_options};
 use crate::error::{ensure, error};
 use crate::functions::Regex;
-use crate::internal::{Error, Json, Letters, Result, Type};
+use crate::{Error, Json, Letters, Result, Type};
 
 /// Of nested expressions and of the operators and steps in a row, together. Evaluation recurses
 /// for each.

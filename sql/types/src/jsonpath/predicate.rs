@@ -6,7 +6,7 @@ use super::evaluate::{Evaluator, Scope, is_suppressible};
 use super::{Item, Predicate, regex_options};
 use crate::error::ensure;
 use crate::functions::Regex;
-use crate::internal::{Datum, Json, Result, Type, cast};
+use crate::{Datum, Json, Result, Type, cast};
 
 impl<'a> Evaluator<'a> {
     pub(super) fn test(

@@ -11,9 +11,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::tailoring::Tailoring;
 use super::{Letters, is_c_locale};
-use crate::Result;
 use crate::error::error;
-use crate::internal::Datum;
+use crate::{Datum, Result};
 
 /// Add to the end, because OIDs follow this order.
 const REGIONS: &str = "ar_EG ar_SA bg_BG bn_BD ca_ES cs_CZ da_DK de_AT de_CH de_DE el_GR en_AU \

@@ -5,7 +5,7 @@ use icu_casemap::CaseMapper;
 use icu_properties::props::{Alphabetic, GeneralCategory, GeneralCategoryGroup};
 use icu_properties::{CodePointMapData, CodePointSetData};
 
-use crate::internal::{Datum, Env, Field};
+use crate::{Datum, Env, Field};
 
 /// Which characters are letters and have a case.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]

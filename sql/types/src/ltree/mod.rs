@@ -11,7 +11,7 @@ pub(crate) use self::search::Search;
 use crate::datetime::take_while;
 use crate::error::{ensure, error};
 use crate::format::{Format, receive_versioned_text, send_versioned_text, stored_text};
-use crate::internal::{Datum, Env, Error, Result, Type};
+use crate::{Datum, Env, Error, Result, Type};
 
 const LABEL_CHARACTERS_MAX: usize = 255;
 const LEVELS_MAX: usize = 65_535;

@@ -5,7 +5,7 @@ use std::fmt;
 use super::{LEVELS_MAX, Word, check_levels, syntax_error};
 use crate::env::Progress;
 use crate::error::ensure;
-use crate::internal::{Env, Result, Type};
+use crate::{Env, Result, Type};
 
 pub(crate) struct Pattern(Vec<Level>);
 

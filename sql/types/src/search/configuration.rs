@@ -7,7 +7,7 @@ use std::sync::LazyLock;
 use super::dictionary::{Lookup, SIMPLE_OID, stemmer_oid};
 use super::{Dictionary, Language, TokenType, words};
 use crate::error::error;
-use crate::internal::{Env, Result};
+use crate::{Env, Result};
 
 const SIMPLE_CONFIGURATION_OID: u32 = 3748;
 const FIRST_LANGUAGE_OID: u32 = 13_200;

@@ -6,8 +6,8 @@ use super::words::word_ranges;
 use super::{Configuration, Query};
 use crate::env::Progress;
 use crate::error::{ensure, error};
-use crate::internal::{Env, Result};
 use crate::limits::check_size;
+use crate::{Env, Result};
 
 struct Options<'a> {
     marks: [&'a str; 2],

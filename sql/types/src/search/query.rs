@@ -6,7 +6,7 @@ use std::fmt;
 use super::vector::WEIGHT_LETTERS;
 use super::{Configuration, Vector, parse_weight, quote_word, split_word};
 use crate::error::{ensure, error};
-use crate::internal::{Datum, Error, Result};
+use crate::{Datum, Error, Result};
 
 /// Operators and operands together. It also bounds the depth of the tree.
 pub(super) const NODES_MAX: usize = 4096;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::query::Operator;
 use super::vector::{Occurrences, POSITION_MAX};
 use super::{Query, Vector};
-use crate::internal::{Env, Result};
+use crate::{Env, Result};
 
 /// Of `D`, `C`, `B` and `A`.
 pub(crate) const DEFAULT_WEIGHTS: [f32; 4] = [0.1, 0.2, 0.4, 1.0];

@@ -6,7 +6,7 @@ use std::fmt;
 use super::{Configuration, Term, quote_word, split_word};
 use crate::env::Progress;
 use crate::error::{ensure, error};
-use crate::internal::{Datum, Env, Result};
+use crate::{Datum, Env, Result};
 
 /// Greater positions are stored as this one.
 pub(super) const POSITION_MAX: u32 = 16_383;

@@ -8,7 +8,7 @@ use crate::datetime::{
     Civil, FIRST_DAY, HOUR, MINUTE, MONTHS, SECOND, WEEKDAYS, days_from_civil, split,
 };
 use crate::error::error;
-use crate::internal::{Interval, Result, TimeZone};
+use crate::{Interval, Result, TimeZone};
 
 /// The fields of a timestamp, or the counts of an interval, which may be negative.
 struct Fields {

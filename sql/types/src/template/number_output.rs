@@ -6,7 +6,7 @@ use super::number::{Template, Token};
 use super::{in_case_of, ordinal_suffix, roman};
 use crate::cast::{fit_integer, float_to_int, numeric_to_int};
 use crate::error::ensure;
-use crate::internal::{Datum, Numeric, Result, Type};
+use crate::{Datum, Numeric, Result, Type};
 
 /// The length of the longest Roman numeral.
 const ROMAN_WIDTH: usize = 15;

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use sql_executor::internal::Row;
+use sql_executor::Row;
 use sql_planner::metadata::Oid;
-use sql_types::internal::{FunctionKind, Signature, Type, Volatility, signatures};
+use sql_types::{FunctionKind, Signature, Type, Volatility, signatures};
 
 use super::super::array;
 use super::{CSTRING, INTERNAL, numbered, types};

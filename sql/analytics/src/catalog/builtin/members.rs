@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::LazyLock;
 
-use sql_executor::internal::{Context, Row};
+use sql_executor::{Context, Row};
 use sql_planner::metadata::Oid;
 use sql_planner::objects::{Builtin, Object};
-use sql_types::internal::{EXTENSIONS, FunctionKind, extension_signatures};
+use sql_types::{EXTENSIONS, FunctionKind, extension_signatures};
 
 use super::super::names::schema_oid;
 use super::super::{Selection, TABLES, builtin_privileges};

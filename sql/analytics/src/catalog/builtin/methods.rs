@@ -1,6 +1,6 @@
 //! The rows that describe access methods and operator classes.
 
-use sql_executor::internal::Row;
+use sql_executor::Row;
 use sql_planner::metadata::Oid;
 use sql_types::Type;
 use sql_types::index::OperatorClass;

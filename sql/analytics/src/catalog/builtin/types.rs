@@ -1,9 +1,9 @@
 //! The rows that describe built-in types, their ranges and their casts. Storage properties are
 //! those that PostgreSQL's types have.
 
-use sql_executor::internal::Row;
+use sql_executor::Row;
 use sql_planner::metadata::Oid;
-use sql_types::internal::{CastContext, Type, can_cast, cast_is_noop, type_category};
+use sql_types::{CastContext, Type, can_cast, cast_is_noop, type_category};
 
 use super::{BTREE, C_COLLATION, DEFAULT_COLLATION, function, numbered, operator_class};
 

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use futures::future::try_join_all;
-use sql_executor::internal::{Context, Scheme};
-use sql_planner::internal::TableScan;
+use sql_executor::{Context, Scheme};
+use sql_planner::TableScan;
 use sql_planner::metadata::{Oid, Table};
 use sql_storage::{Place, Worker};
 

@@ -11,7 +11,7 @@ mod locations;
 mod partitioning;
 mod remote_plan;
 
-use sql_planner::internal::{ColumnId, Expr, JoinKind};
+use sql_planner::{ColumnId, Expr, JoinKind};
 
 pub(super) use self::locations::Locations;
 use self::remote_plan::{RemotePlan, with_inputs};

@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use sql_executor::internal::Scheme;
-use sql_planner::internal::{ColumnId, Expr};
+use sql_executor::Scheme;
+use sql_planner::{ColumnId, Expr};
 
 /// The columns that are equal to one part of the key. There is none once that part is lost.
 type KeyPart = BTreeSet<ColumnId>;

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use sql_planner::internal::Expr;
-use sql_types::internal::{Datum, Type};
+use sql_planner::Expr;
+use sql_types::{Datum, Type};
 
 use super::partitioning::Partitioning;
 use crate::operator::{Exchange, Kind, Operator, Tree};

@@ -6,7 +6,7 @@
 use sql_planner::binder::collation_over;
 use sql_planner::metadata::Table;
 use sql_planner::objects::{Constant, PartitionBound, RangeLimit, Strategy};
-use sql_types::internal::{Collation, Datum, Result};
+use sql_types::{Collation, Datum, Result};
 
 use crate::catalog::Catalog;
 use crate::catalog::rules::bind_key;

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::ops::{Bound, RangeBounds};
 
-use sql_planner::internal::Comparison;
+use sql_planner::Comparison;
 use sql_planner::metadata::Oid;
 use sql_planner::objects::{PartitionBound, RangeLimit, Strategy};
-use sql_types::internal::Datum;
+use sql_types::Datum;
 
 use super::Partitions;
 use crate::foundation::Row;

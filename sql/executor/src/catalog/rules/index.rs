@@ -5,12 +5,11 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use sql_planner::binder::{bind_stored, sort_key};
-use sql_planner::internal::{Expr, ExprKind};
 use sql_planner::metadata::{Index, IndexKey, IndexValue, Table};
 use sql_planner::objects::IndexOptions;
-use sql_types::codec;
+use sql_planner::{Expr, ExprKind};
 use sql_types::index::OperatorClass;
-use sql_types::internal::{Collation, Datum, Result};
+use sql_types::{Collation, Datum, Result, codec};
 
 use super::CONDITION;
 use crate::catalog::Catalog;

@@ -10,9 +10,9 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use sql_planner::binder::bind_stored;
-use sql_planner::internal::{Expr, ExprKind};
 use sql_planner::metadata::{Column, ConstraintKind, Oid, Table};
-use sql_types::internal::{Datum, NO_TYPMOD, Result, Type};
+use sql_planner::{Expr, ExprKind};
+use sql_types::{Datum, NO_TYPMOD, Result, Type};
 
 pub(crate) use self::foreign_key::Link;
 pub(crate) use self::index::{

@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 
 use sql_types::index::{Term, hash_term};
-use sql_types::internal::{Datum, Letters, Result};
+use sql_types::{Datum, Letters, Result};
 
 use super::BoundIndex;
 use crate::foundation::layout;

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use sql_planner::Expr;
 use sql_planner::binder::{Place, bind_stored_in};
 use sql_planner::definition::move_columns;
-use sql_planner::internal::Expr;
 use sql_planner::metadata::{Oid, Table};
 use sql_planner::objects::{Object, Timing, Trigger};
 use sql_types::Result;

@@ -1,6 +1,6 @@
 //! The properties of an `hnsw` or `ivfflat` index. Both are searched through an HNSW graph.
 
-use sql_planner::internal::ExprKind;
+use sql_planner::ExprKind;
 use sql_planner::metadata::Table;
 use sql_types::index::{Distance, OperatorClass};
 use sql_types::{Result, Type};

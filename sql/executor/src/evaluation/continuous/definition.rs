@@ -4,11 +4,11 @@
 use std::sync::Arc;
 
 use sql_planner::binder::bind_view;
-use sql_planner::internal::{
+use sql_planner::metadata::{Oid, Table, TableKind};
+use sql_planner::{
     Access, AggregateCall, BoundStatement, ColumnId, Expr, ExprKind, Node, OutputColumn, Plan,
     TableScan,
 };
-use sql_planner::metadata::{Oid, Table, TableKind};
 use sql_types::{Error, Result, Type, Volatility};
 
 use crate::catalog::Catalog;

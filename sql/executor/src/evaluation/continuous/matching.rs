@@ -1,10 +1,8 @@
 //! Lets a query read a continuous view instead of aggregating its table, if that gives the same
 //! rows in the query's snapshot.
 
-use sql_planner::internal::{
-    AggregateCall, ColumnId, Expr, ExprKind, Node, Plan, Query, TableScan,
-};
 use sql_planner::metadata::{Privilege, Table};
+use sql_planner::{AggregateCall, ColumnId, Expr, ExprKind, Node, Plan, Query, TableScan};
 use sql_storage::Isolation;
 use sql_types::Result;
 

@@ -1,7 +1,7 @@
 //! Prints bound expressions for people. The text is close to SQL, but is not meant to be parsed.
 
-use sql_planner::internal::{ColumnId, Expr, ExprKind, SortKey, SubqueryKind};
-use sql_types::internal::{Datum, Env, Type, quote_ident, quote_literal};
+use sql_planner::{ColumnId, Expr, ExprKind, SortKey, SubqueryKind};
+use sql_types::{Datum, Env, Type, quote_ident, quote_literal};
 
 use crate::evaluation::Context;
 

@@ -8,10 +8,9 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 
 use bytes::Bytes;
-use sql_planner::Budget;
-use sql_planner::internal::Expr;
+use sql_planner::Expr;
 use sql_planner::metadata::Table;
-use sql_types::internal::{Datum, Result};
+use sql_types::{Budget, Datum, Result};
 
 use super::{RowSource, StoredRow};
 use crate::catalog::rules::Rules;

@@ -11,8 +11,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use sql_planner::metadata::Table;
 use sql_storage::View;
-use sql_types::codec;
-use sql_types::internal::Result;
+use sql_types::{Result, codec};
 
 pub(crate) use self::locked::{ColumnUse, OldState, OldValue, OldValues};
 use super::Context;

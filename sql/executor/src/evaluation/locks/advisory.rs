@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use sql_storage::{Isolation, LockMode, LockWait, Transaction};
-use sql_types::internal::{Datum, Error, Result};
+use sql_types::{Datum, Error, Result};
 
 use crate::evaluation::Context;
 use crate::evaluation::session_state::activity::HeldLock;

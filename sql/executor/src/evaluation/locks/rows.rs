@@ -15,11 +15,11 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use sql_planner::internal::Expr;
+use sql_planner::Expr;
 use sql_planner::locking::{LockStrength, TableLock};
 use sql_planner::metadata::Table;
 use sql_storage::{Isolation, LockMode, LockWait, LockedRow};
-use sql_types::internal::{Datum, Error, Result};
+use sql_types::{Datum, Error, Result};
 
 use crate::catalog::partitions::convert;
 use crate::evaluation::Context;

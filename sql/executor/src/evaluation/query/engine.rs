@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use sql_planner::internal::Query;
+use sql_planner::Query;
 use sql_planner::metadata::{Oid, Table};
-use sql_types::internal::{Datum, Result};
+use sql_types::{Datum, Result};
 
 use crate::evaluation::Context;
 use crate::evaluation::explain::{PlanNode, PlanReport};

@@ -15,9 +15,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::try_join_all;
-use sql_planner::internal::{Expr, SimpleSelect, row_count};
+use sql_planner::{Expr, SimpleSelect, row_count};
 use sql_storage::View;
-use sql_types::internal::{Datum, Result, row_size, sort_interruptibly};
+use sql_types::{Datum, Result, row_size, sort_interruptibly};
 
 use super::access::AccessPath;
 use super::scan::Cursor;

@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
-use sql_planner::internal::Subquery;
-use sql_types::internal::{Datum, Result};
+use sql_planner::Subquery;
+use sql_types::{Datum, Result};
 
 use super::QueryPlan;
 use crate::evaluation::row_store::{RowStore, read_batches};

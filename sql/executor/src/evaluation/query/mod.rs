@@ -14,7 +14,7 @@ pub(crate) mod table_scan;
 
 use std::sync::Arc;
 
-use sql_planner::internal::Query;
+use sql_planner::Query;
 use sql_types::Result;
 
 use self::lookup::Lookup;

@@ -9,8 +9,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use futures::{StreamExt, TryStreamExt, stream};
-use sql_planner::internal::{Query, Subquery, SubqueryKind};
-use sql_types::internal::{Datum, Result};
+use sql_planner::{Query, Subquery, SubqueryKind};
+use sql_types::{Datum, Result};
 
 use super::QueryPlan;
 use crate::evaluation::row_store::RowStore;

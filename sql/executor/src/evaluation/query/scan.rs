@@ -7,10 +7,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
-use sql_planner::internal::{Budget, Expr};
+use sql_planner::Expr;
 use sql_planner::metadata::TableKind;
 use sql_storage::{KeyRange, ScanOptions, Search, Transaction, View};
-use sql_types::internal::{Datum, Result};
+use sql_types::{Budget, Datum, Result};
 
 use self::partitions::PartitionScan;
 use super::access::{AccessPath, Keys, Needs};

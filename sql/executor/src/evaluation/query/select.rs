@@ -8,10 +8,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use futures::{StreamExt, stream};
-use sql_planner::internal::{Budget, Expr, ExprKind, Query, SimpleSelect, SortKey, row_count};
 use sql_planner::side_effects::SideEffects;
+use sql_planner::{Expr, ExprKind, Query, SimpleSelect, SortKey, row_count};
 use sql_storage::View;
-use sql_types::internal::{Datum, Result, quote_ident, sort_interruptibly};
+use sql_types::{Budget, Datum, Result, quote_ident, sort_interruptibly};
 
 use super::access::AccessPath;
 use super::lookup::Lookup;

@@ -2,10 +2,9 @@
 
 use std::borrow::Cow;
 
-use sql_planner::Memory;
 use sql_planner::metadata::Table;
 use sql_storage::{Database, KeyRange, Transaction};
-use sql_types::internal::{Datum, Result};
+use sql_types::{Datum, Memory, Result};
 
 use crate::evaluation::Context;
 use crate::evaluation::large_values::{RowSource, StoredRow, Wanted, expansion_batches};

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use futures::StreamExt;
 use futures::future::try_join_all;
-use sql_planner::internal::{Expr, SortKey};
 use sql_planner::metadata::{Table, TableKind};
+use sql_planner::{Expr, SortKey};
 use sql_storage::View;
 use sql_types::{Result, Type, quote_ident};
 

@@ -4,8 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use sql_planner::{Budget, Memory};
-use sql_types::internal::{Error, Result, TypeArena};
+use sql_types::{Budget, Error, Memory, Result, TypeArena};
 
 use crate::evaluation::restart::without_restart;
 use crate::evaluation::{Context, Rows, Scope};
@@ -218,10 +217,7 @@ impl Window {
 
     /// The cursor has passed all earlier rows.
     fn append(&mut self, batch: Vec<Row>) -> Result<()> {
-        let bytes: usize = batch
-            .iter()
-            .map(|row| sql_types::internal::row_size(row))
-            .sum();
+        let bytes: usize = batch.iter().map(|row| sql_types::row_size(row)).sum();
         // The margin lets the session go on preparing statements.
         if self.scroll.is_none()
             && !self.rows.is_empty()

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use sql_planner::metadata::Oid;
 use sql_planner::objects::Deferral;
-use sql_types::internal::{Result, TypeArena};
+use sql_types::{Result, TypeArena};
 
 use self::batch::Batch;
 use crate::evaluation::Context;

@@ -9,10 +9,9 @@ pub(crate) mod modes;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 
-use sql_planner::Memory;
 use sql_planner::metadata::Oid;
 use sql_storage::{Transaction, User};
-use sql_types::Error;
+use sql_types::{Error, Memory};
 
 use self::activity::{Activity, Events};
 use self::cursors::Cursors;

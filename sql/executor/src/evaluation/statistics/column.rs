@@ -1,6 +1,6 @@
 //! The distribution of one column's values.
 
-use sql_types::internal::Datum;
+use sql_types::Datum;
 
 const COMMON_VALUES_MAX: usize = 100;
 const HISTOGRAM_BUCKETS: usize = 200;

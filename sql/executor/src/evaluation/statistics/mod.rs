@@ -13,7 +13,7 @@ use bytes::Bytes;
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
 use sql_planner::metadata::{Oid, Table};
-use sql_types::internal::{Datum, Result, TypeArena};
+use sql_types::{Datum, Result, TypeArena};
 
 pub use self::column::ColumnSummary;
 pub use self::partitions::COUNTED_PARTITIONS;

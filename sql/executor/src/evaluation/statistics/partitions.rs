@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use futures::future::try_join_all;
 use sql_planner::metadata::{Oid, Table};
-use sql_types::internal::Result;
+use sql_types::Result;
 
 use super::{SAMPLE_LIFETIME, SAMPLE_ROWS, TableStatistics, has_changed};
 use crate::evaluation::Context;

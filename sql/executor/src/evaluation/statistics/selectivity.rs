@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use sql_planner::internal::{ColumnId, Comparison, Expr, ExprKind};
-use sql_types::internal::{Datum, DefaultEnv, Type, cast};
+use sql_planner::{ColumnId, Comparison, Expr, ExprKind};
+use sql_types::{Datum, DefaultEnv, Type, cast};
 
 use super::ColumnSummary;
 

@@ -7,8 +7,8 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use sql_planner::binder::bind_stored;
-use sql_planner::internal::{Comparison, Expr, ExprKind};
 use sql_planner::metadata::{Index, IndexValue, Oid, Table};
+use sql_planner::{Comparison, Expr, ExprKind};
 use sql_types::{Result, Type, quote_ident};
 
 use super::evict;

@@ -15,7 +15,7 @@ use std::cell::RefCell;
 
 use bytes::{Buf, BufMut, Bytes};
 use sql_storage::KeyRange;
-use sql_types::internal::{Error, Result};
+use sql_types::{Error, Result};
 
 /// A value is large if its encoding is longer.
 pub(crate) const PLAIN_BYTES_MAX: usize = 2000;

@@ -7,10 +7,9 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use sql_planner::Budget;
 use sql_storage::{KeyRange, ScanOptions, View};
 use sql_types::codec::{decode_value, encode_value};
-use sql_types::internal::{Datum, Error, Result, Tally};
+use sql_types::{Budget, Datum, Error, Result, Tally};
 
 use crate::evaluation::Context;
 use crate::evaluation::continuous::{Definition, GROUPS, view_key};

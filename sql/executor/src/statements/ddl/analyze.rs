@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use sql_planner::metadata::{ColumnStatistics, Statistics, Table};
 use sql_storage::{LockMode, ScanOptions};
-use sql_types::internal::{Datum, Result};
+use sql_types::{Datum, Result};
 
 use super::Editor;
 use crate::foundation::layout::{self, record};

@@ -5,7 +5,7 @@ use sql_planner::binder::bind_type;
 use sql_planner::metadata::Oid;
 use sql_planner::objects::{Builtin, BuiltinKind, Definition, Object};
 use sql_syntax::ast::{self, Node};
-use sql_types::internal::{
+use sql_types::{
     ANY_OID, EXTENSIONS, Resolution, Result, Signature, Type, extension_signatures, resolve_call,
     signatures, signatures_named,
 };

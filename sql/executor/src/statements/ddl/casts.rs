@@ -3,7 +3,7 @@
 use sql_planner::binder::bind_type;
 use sql_planner::objects::{Cast, Definition, Object, RoutineKind};
 use sql_syntax::ast::{self, Node};
-use sql_types::internal::{CastContext, Error, Result, Type, can_cast, cast_is_noop};
+use sql_types::{CastContext, Error, Result, Type, can_cast, cast_is_noop};
 
 use super::Editor;
 use crate::catalog::stored::type_reference;

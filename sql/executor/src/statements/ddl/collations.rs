@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use sql_planner::binder::find_collation;
 use sql_planner::objects::{Definition, Object};
 use sql_syntax::ast::{self, Names};
-use sql_types::internal::{Collation, Error, Result};
+use sql_types::{Collation, Error, Result};
 
 use super::Editor;
 use super::text_search::names;

@@ -4,8 +4,7 @@ use sql_planner::binder::require_collatable;
 use sql_planner::binder::{Place, bind_scalar, bind_stored, bind_type, define_scalar};
 use sql_planner::metadata::{Column, ConstraintKind, Oid, Table};
 use sql_syntax::ast::Node;
-use sql_types::internal::Collation;
-use sql_types::internal::{Datum, Error, Result, Type, quote_ident, sqlstate};
+use sql_types::{Collation, Datum, Error, Result, Type, quote_ident, sqlstate};
 
 use super::constraints::require_comparable;
 use super::immutability::require_immutable;

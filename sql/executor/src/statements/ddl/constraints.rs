@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use sql_planner::Expr;
 use sql_planner::binder::{Place, define_scalar};
-use sql_planner::internal::Expr;
 use sql_planner::metadata::{
     Constraint, ConstraintKind, ForeignKey, Index, IndexKey, IndexValue, Oid, Privilege,
     ReferentialAction, Table,
@@ -285,7 +285,7 @@ impl Editor {
         };
         let bound = BoundIndex::new(&self.catalog(), &table, &index, options.clone())?;
         for (part, (key, operator)) in bound.keys.iter().zip(&exclusion.operators).enumerate() {
-            sql_types::internal::resolve_operator(operator, &[key.ty; 2])?;
+            sql_types::resolve_operator(operator, &[key.ty; 2])?;
             let is_usable = match (bound.classes.get(part), operator.as_str()) {
                 (Some(class), "<>") => {
                     exclusion.shape.method == "gist"

@@ -5,9 +5,8 @@ use std::collections::BTreeSet;
 use sql_planner::binder::{
     bind_query, bind_view, check_view, define_view, is_updatable, result_collations,
 };
-use sql_planner::definition;
-use sql_planner::internal::{Bound, BoundStatement, OutputColumn};
 use sql_planner::metadata::{Column, Oid, Privilege, Schema, Table, TableKind, View};
+use sql_planner::{Bound, BoundStatement, OutputColumn, definition};
 use sql_types::{Error, Result};
 
 use super::columns::push_column;

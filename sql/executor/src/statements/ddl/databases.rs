@@ -2,7 +2,7 @@
 
 use sql_planner::metadata::Oid;
 use sql_syntax::ast;
-use sql_types::internal::{Datum, Error, Result, Type};
+use sql_types::{Datum, Error, Result, Type};
 
 use super::Editor;
 use crate::evaluation::databases::unknown_database;

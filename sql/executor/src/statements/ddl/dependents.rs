@@ -3,8 +3,7 @@
 use sql_planner::definition;
 use sql_planner::metadata::{Column, ConstraintKind, IndexValue, Oid, Table};
 use sql_planner::objects::{Definition, Object, Objects};
-use sql_types::internal::Dictionary;
-use sql_types::{Result, Type};
+use sql_types::{Dictionary, Result, Type};
 
 use super::Editor;
 use crate::catalog::Property;

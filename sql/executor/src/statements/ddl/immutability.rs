@@ -1,11 +1,11 @@
 //! Decides whether an expression may be stored in an index or a generated column.
 
 use sql_planner::binder::bind_scalar;
-use sql_planner::internal::{Expr, ExprKind};
 use sql_planner::metadata::{Column, Table};
 use sql_planner::objects::{Language, Routine};
+use sql_planner::{Expr, ExprKind};
 use sql_syntax::ast::{self, Node, Walk};
-use sql_types::internal::{Datum, Result, Type, Volatility, cast_volatility};
+use sql_types::{Datum, Result, Type, Volatility, cast_volatility};
 
 use crate::evaluation::Context;
 

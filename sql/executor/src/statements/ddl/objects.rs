@@ -3,7 +3,7 @@
 
 use sql_planner::objects::{Definition, Object, RoutineKind};
 use sql_syntax::ast::{self, DropBehavior, Node};
-use sql_types::internal::{EXTENSIONS, Error, Result, Type};
+use sql_types::{EXTENSIONS, Error, Result, Type};
 
 use super::text_search::names;
 use super::{Editor, find_constraint};

@@ -74,7 +74,7 @@ impl Editor {
         let types = self.argument_types(name)?;
         let (qualifier, symbol) = name.objname.split()?;
         let objects = self.context.catalog().objects();
-        for schema in sql_planner::internal::Catalog::schemas(&*self.context, qualifier)? {
+        for schema in sql_planner::Catalog::schemas(&*self.context, qualifier)? {
             let fits = |own: &Object| {
                 own.schema == schema && objects.operands(own).as_ref() == Some(&types)
             };

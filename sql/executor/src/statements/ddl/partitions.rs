@@ -7,8 +7,7 @@ use sql_planner::definition::{Purpose, move_columns, of_partition_bounds, own_co
 use sql_planner::metadata::{Column, Constraint, ConstraintKind, IndexValue, Oid, Table};
 use sql_planner::objects::{Constant, PartitionBound, RangeLimit, Strategy};
 use sql_syntax::ast::{self, Node};
-use sql_types::internal::{Collation, Error, is_hashed_as_released};
-use sql_types::{NO_TYPMOD, Result, Type};
+use sql_types::{Collation, Error, NO_TYPMOD, Result, Type, is_hashed_as_released};
 
 use super::{Editor, proofs};
 use crate::catalog::partitions::{KeyOrder, position_in};

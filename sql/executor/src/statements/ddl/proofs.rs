@@ -2,10 +2,9 @@
 //! condition, so that they need not be read.
 
 use sql_planner::binder::bind_stored;
-use sql_planner::definition;
-use sql_planner::internal::{Comparison, Expr, ExprKind};
 use sql_planner::metadata::{ConstraintKind, IndexValue, Table};
-use sql_types::internal::{Datum, Env, NO_TYPMOD, Result, TimeZone, Type, cast_is_noop};
+use sql_planner::{Comparison, Expr, ExprKind, definition};
+use sql_types::{Datum, Env, NO_TYPMOD, Result, TimeZone, Type, cast_is_noop};
 
 use super::immutability::require_immutable;
 use crate::catalog::rules::CONDITION;

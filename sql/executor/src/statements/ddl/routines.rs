@@ -1,15 +1,13 @@
 //! Functions, procedures and aggregates.
 
+use sql_planner::Catalog as _;
 use sql_planner::binder::{Place, bind_type, define_scalar};
-use sql_planner::internal::Catalog as _;
 use sql_planner::metadata::{Privilege, Table};
 use sql_planner::objects::{
     Aggregate, Callee, Definition, Language, Mode, Object, Parameter, Routine, RoutineKind,
 };
 use sql_syntax::ast::{self, Node};
-use sql_types::internal::{
-    Datum, Error, NO_TYPMOD, Resolution, Result, Type, UserKind, resolve_call,
-};
+use sql_types::{Datum, Error, NO_TYPMOD, Resolution, Result, Type, UserKind, resolve_call};
 
 use super::Editor;
 use super::objects::{call_label, label, noun};

@@ -3,11 +3,11 @@
 
 use std::collections::BTreeSet;
 
-use sql_planner::internal::Expr;
+use sql_planner::Expr;
 use sql_planner::metadata::{Oid, Privilege, Table};
 use sql_planner::objects::Event;
 use sql_storage::{Isolation, Place};
-use sql_types::internal::{Datum, Result, sqlstate};
+use sql_types::{Datum, Result, sqlstate};
 
 use super::Editor;
 use crate::catalog::rules::{Link, Rules};

@@ -4,7 +4,7 @@ use sql_planner::binder::find_search_object;
 use sql_planner::metadata::Oid;
 use sql_planner::objects::{Definition, Object};
 use sql_syntax::ast::{self, Names, Node};
-use sql_types::internal::{
+use sql_types::{
     BuiltinConfiguration, Dictionary, Env, Error, Language, Mapping, Result, TokenType, Type,
 };
 

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
+use sql_planner::Expr;
 use sql_planner::binder::bind_scalar;
-use sql_planner::internal::Expr;
 use sql_planner::metadata::{Privilege, Table};
 use sql_planner::objects::Event;
 use sql_syntax::ast;
-use sql_types::internal::{Datum, NO_TYPMOD, Result};
+use sql_types::{Datum, NO_TYPMOD, Result};
 
 use super::insert::complete_rows;
 use super::{Returning, Target};

@@ -9,10 +9,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use sql_planner::internal::{Comparison, Expr, ExprKind};
+use sql_planner::{Comparison, Expr, ExprKind};
 use sql_storage::{LockMode, LockWait, View};
 use sql_types::index::{OperatorClass, lock_cells};
-use sql_types::internal::{Datum, Error, Result, Type};
+use sql_types::{Datum, Error, Result, Type};
 
 use crate::catalog::rules::{BoundIndex, Rules};
 use crate::evaluation::Context;
@@ -188,9 +188,7 @@ impl<'a> Exclusion<'a> {
                 let kind = match operator.as_str() {
                     "=" => ExprKind::Compare(Comparison::Eq),
                     "<>" => ExprKind::Compare(Comparison::NotEq),
-                    symbol => {
-                        ExprKind::Call(sql_types::internal::resolve_operator(symbol, &[key.ty; 2])?)
-                    }
+                    symbol => ExprKind::Call(sql_types::resolve_operator(symbol, &[key.ty; 2])?),
                 };
                 Ok(Expr::new(
                     kind,

@@ -13,13 +13,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use sql_planner::Expr;
 use sql_planner::binder::sort_key;
-use sql_planner::internal::Expr;
 use sql_planner::metadata::{Index, Privilege, ReferentialAction, Table};
 use sql_planner::objects::{self, Deferral, IndexOptions};
 use sql_storage::{Isolation, LockMode, LockWait, View};
 use sql_types::codec::encode_row;
-use sql_types::internal::{Collation, Datum, Error, Result, Type};
+use sql_types::{Collation, Datum, Error, Result, Type};
 
 use super::deferred::verify_written;
 use super::writer::Change;
@@ -714,7 +714,7 @@ impl Link {
             let to = &self.child.columns[position];
             row[position] = match (action, replacement) {
                 (ReferentialAction::Cascade, Some(value)) => {
-                    sql_types::internal::cast(value[part].clone(), from.ty, to.ty, context)?
+                    sql_types::cast(value[part].clone(), from.ty, to.ty, context)?
                         .apply_typmod(to.ty, to.typmod, false)?
                 }
                 (ReferentialAction::SetDefault, _) => {

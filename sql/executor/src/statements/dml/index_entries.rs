@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use sql_planner::definition::{self, Style};
 use sql_planner::metadata::{IndexValue, Table};
-use sql_types::internal::{Datum, Error, Result};
+use sql_types::{Datum, Error, Result};
 
 use super::format_values;
 use crate::catalog::rules::{BoundIndex, IndexEntry, require_current_collations};

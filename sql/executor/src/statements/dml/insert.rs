@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use sql_planner::effects::RowCheck;
-use sql_planner::internal::{Expr, ExprKind, InsertSource, OnConflict};
 use sql_planner::objects::Event;
+use sql_planner::{Expr, ExprKind, InsertSource, OnConflict};
 use sql_storage::Place;
-use sql_types::internal::{Datum, Result, Volatility};
+use sql_types::{Datum, Result, Volatility};
 
 use super::upsert::{Upsert, arbiters};
 use super::{Handoff, Returning, Target, assigned_columns, default_values};
@@ -51,11 +51,11 @@ enum Source {
 impl Insert {
     pub(crate) fn new(
         catalog: &Catalog,
-        insert: sql_planner::internal::Insert,
+        insert: sql_planner::Insert,
         checks: Vec<RowCheck>,
         is_row_wise: bool,
     ) -> Result<Self> {
-        let sql_planner::internal::Insert {
+        let sql_planner::Insert {
             table,
             mut columns,
             source,

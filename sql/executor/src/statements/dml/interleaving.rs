@@ -6,10 +6,10 @@
 
 use std::collections::HashSet;
 
-use sql_planner::internal::{BoundStatement, ModifyingCte};
 use sql_planner::metadata::Oid;
 use sql_planner::objects::Timing;
 use sql_planner::side_effects::SideEffects;
+use sql_planner::{BoundStatement, ModifyingCte};
 use sql_types::Result;
 
 use crate::catalog::Catalog;

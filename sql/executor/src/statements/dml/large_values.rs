@@ -4,8 +4,7 @@
 use bytes::Bytes;
 use sql_planner::metadata::Table;
 use sql_storage::{Database, Isolation, View};
-use sql_types::codec;
-use sql_types::internal::{Datum, Error, Result};
+use sql_types::{Datum, Error, Result, codec};
 
 use crate::evaluation::Context;
 use crate::evaluation::large_values::{OldState, OldValue};

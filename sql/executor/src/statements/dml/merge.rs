@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use sql_planner::effects::{self, MergeAction, RowCheck, Subject};
-use sql_planner::internal::{Assignment, Query};
 use sql_planner::objects::Event;
+use sql_planner::{Assignment, Query};
 use sql_storage::{KeySet, LockMode, LockWait};
-use sql_types::internal::{Datum, Error, Result};
+use sql_types::{Datum, Error, Result};
 
 use super::insert::complete_rows;
 use super::{Returning, Target, assign, assigned_columns};

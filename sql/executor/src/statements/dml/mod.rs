@@ -23,8 +23,8 @@ mod triggers;
 mod upsert;
 mod writer;
 
-use sql_planner::internal::{Assignment, Expr};
-use sql_types::internal::{Datum, Error, Result};
+use sql_planner::{Assignment, Expr};
+use sql_types::{Datum, Error, Result};
 
 pub use self::copy::CopyIn;
 pub(crate) use self::copy::copied_columns;

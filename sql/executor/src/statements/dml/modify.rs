@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use sql_planner::effects::RowCheck;
-use sql_planner::internal::{Assignment, Expr};
 use sql_planner::objects::Event;
+use sql_planner::{Assignment, Expr};
 use sql_storage::{KeySet, LockMode, View};
 use sql_types::Result;
 
@@ -44,13 +44,13 @@ enum Source {
 impl Modify {
     pub(crate) fn new(
         catalog: &Catalog,
-        target: sql_planner::internal::Target,
+        target: sql_planner::Target,
         assignments: Option<Vec<Assignment>>,
         returning: Vec<Expr>,
         checks: Vec<RowCheck>,
         is_row_wise: bool,
     ) -> Result<Self> {
-        let sql_planner::internal::Target {
+        let sql_planner::Target {
             table,
             filter,
             join,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use sql_storage::View;
-use sql_types::internal::{Datum, Result};
+use sql_types::{Datum, Result};
 
 use super::deferred::verify_written;
 use super::writer::{Change, Version};

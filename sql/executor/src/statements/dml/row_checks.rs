@@ -1,7 +1,7 @@
 //! Computes the generated columns of a row, and checks the constraints that concern only that row.
 
 use sql_planner::metadata::Table;
-use sql_types::internal::{Datum, Error, Result, Type};
+use sql_types::{Datum, Error, Result, Type};
 
 use crate::catalog::rules::Rules;
 use crate::evaluation::Context;

@@ -9,7 +9,7 @@ use sql_planner::effects::{RowCheck, Subject};
 use sql_planner::metadata::Oid;
 use sql_planner::objects::Event;
 use sql_storage::{LockMode, LockWait};
-use sql_types::internal::{Datum, Result};
+use sql_types::{Datum, Result};
 
 use super::foreign_keys::enforce;
 use super::triggers::TriggerEvent;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use sql_planner::metadata::{Oid, Table};
 use sql_planner::objects::{Event, Timing, Trigger};
-use sql_types::internal::{Datum, Result};
+use sql_types::{Datum, Result};
 
 use crate::catalog::rules::{BoundTrigger, Rules};
 use crate::evaluation::Context;

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use sql_planner::effects::Subject;
-use sql_planner::internal::{ConflictTarget, Expr, OnConflict};
+use sql_planner::{ConflictTarget, Expr, OnConflict};
 use sql_storage::{Isolation, KeySet, LockMode, View};
 use sql_types::Result;
 

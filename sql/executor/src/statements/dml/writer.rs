@@ -21,7 +21,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use sql_planner::metadata::{Privilege, Table};
 use sql_storage::{KeySet, LockMode, LockWait, Locked};
-use sql_types::internal::{Datum, Result, Type};
+use sql_types::{Datum, Result, Type};
 
 use super::concurrent_update;
 use super::deferred::verify_written;
@@ -453,9 +453,7 @@ pub(crate) async fn default_values(
             let values = context.next_values(sequence, count).await?;
             values
                 .into_iter()
-                .map(|value| {
-                    sql_types::internal::cast(value.into(), Type::Int8, column.ty, context)
-                })
+                .map(|value| sql_types::cast(value.into(), Type::Int8, column.ty, context))
                 .collect()
         }
         Some(ColumnDefault::Expression(expr)) => {

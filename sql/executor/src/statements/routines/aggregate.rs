@@ -1,7 +1,7 @@
 //! User-defined aggregates.
 
 use sql_planner::objects::{Aggregate, Callee};
-use sql_types::internal::{Datum, Function, FunctionKind, Result, Type, cast, resolve_function};
+use sql_types::{Datum, Function, FunctionKind, Result, Type, cast, resolve_function};
 
 use super::element_type;
 use crate::evaluation::Context;

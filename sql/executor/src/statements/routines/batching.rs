@@ -10,7 +10,7 @@
 use std::mem::{replace, take};
 use std::sync::Arc;
 
-use sql_types::internal::{Datum, Result};
+use sql_types::{Datum, Result};
 
 use super::interpreter::Interpreter;
 use super::program::{CachedPlan, Sql, Step};

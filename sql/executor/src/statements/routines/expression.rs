@@ -5,8 +5,8 @@
 //! [buffer](super::value). An assignment that appends to its own variable, or replaces one element,
 //! edits that buffer.
 
-use sql_planner::internal::{Expr, ExprKind};
-use sql_types::internal::{Datum, Function, NO_TYPMOD, Result, Type, Volatility, cast_is_noop};
+use sql_planner::{Expr, ExprKind};
+use sql_types::{Datum, Function, NO_TYPMOD, Result, Type, Volatility, cast_is_noop};
 
 use super::frame::{Frame, Variable};
 use crate::evaluation::Context;
@@ -265,5 +265,5 @@ fn assign_inputs(expr: &mut Expr, variables: &[usize], inputs: &mut Vec<Input>) 
 
 fn evaluate(expr: &Expr, parameters: &[Datum], context: &Context) -> Result<Datum> {
     let env = context;
-    expr.eval(&[], &sql_planner::internal::Context { env, parameters })
+    expr.eval(&[], &sql_planner::Context { env, parameters })
 }

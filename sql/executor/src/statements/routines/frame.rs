@@ -4,9 +4,9 @@
 use std::sync::{Arc, Mutex};
 
 use sql_planner::binder::Variables;
-use sql_planner::internal::{Expr, ExprKind};
 use sql_planner::objects::{Language, Object, Routine};
-use sql_types::internal::{CastContext, Datum, NO_TYPMOD, Result, Type, TypeArena, can_cast, cast};
+use sql_planner::{Expr, ExprKind};
+use sql_types::{CastContext, Datum, NO_TYPMOD, Result, Type, TypeArena, can_cast, cast};
 
 use super::value::Value;
 use crate::evaluation::Context;

@@ -2,11 +2,10 @@
 
 use std::sync::Arc;
 
-use sql_planner::Budget;
 use sql_planner::binder::bind_type;
 use sql_planner::objects::{Language, Routine};
-use sql_types::internal::{
-    CastContext, Datum, Error, NO_TYPMOD, Result, Type, TypeArena, can_cast, sqlstate,
+use sql_types::{
+    Budget, CastContext, Datum, Error, NO_TYPMOD, Result, Type, TypeArena, can_cast, sqlstate,
 };
 
 use super::batching::Batch;

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use sql_planner::objects::Language;
-use sql_types::internal::{Datum, Function, Result, Type};
+use sql_types::{Datum, Function, Result, Type};
 
 use super::frame::Frame;
 use super::runner::{Consumer, Executed};
@@ -25,11 +25,7 @@ struct LazySet {
 impl Context {
     /// Like [`Function::rows`], but a [lazy](Function::is_lazy) call has no side effects for the
     /// rows that are not read.
-    pub fn rows_of_call(
-        &self,
-        function: &Function,
-        args: &[Datum],
-    ) -> Result<sql_types::internal::Rows> {
+    pub fn rows_of_call(&self, function: &Function, args: &[Datum]) -> Result<sql_types::Rows> {
         let is_skipped = function.strict && args.iter().any(Datum::is_null);
         if !function.is_lazy() || is_skipped || function.ret == Type::Void {
             return function.rows(args, self);

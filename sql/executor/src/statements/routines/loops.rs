@@ -6,9 +6,8 @@
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
 
-use sql_planner::Budget;
 use sql_storage::Nested;
-use sql_types::internal::{Datum, Result, Type};
+use sql_types::{Budget, Datum, Result, Type};
 
 use super::interpreter::{Flow, Interpreter};
 use super::program::{Loop, Path, Source, Sql, Steps};

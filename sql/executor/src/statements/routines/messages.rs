@@ -1,6 +1,6 @@
 //! `RAISE`, `ASSERT` and `GET DIAGNOSTICS`.
 
-use sql_types::internal::{Datum, Error, Result, Type, sqlstate};
+use sql_types::{Datum, Error, Result, Type, sqlstate};
 
 use super::interpreter::Interpreter;
 use super::program::{Path, Raise, Sql};

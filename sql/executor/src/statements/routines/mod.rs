@@ -25,9 +25,7 @@ use std::sync::{Arc, Mutex};
 
 use sql_planner::metadata::Oid;
 use sql_planner::objects::{Language, Object, Routine, RoutineKind};
-use sql_types::internal::{
-    Datum, Error, Function, Resolution, Result, Type, Volatility, resolve_call,
-};
+use sql_types::{Datum, Error, Function, Resolution, Result, Type, Volatility, resolve_call};
 
 use self::frame::Frame;
 use self::interpreter::Interpreter;

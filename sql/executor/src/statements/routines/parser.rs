@@ -5,9 +5,8 @@ mod steps;
 
 use std::sync::{Arc, Mutex};
 
-use sql_planner::Memory;
 use sql_planner::objects::Language;
-use sql_types::Result;
+use sql_types::{Memory, Result};
 
 use self::input::Input;
 use super::program::{Block, Cursor, Declaration, DeclaredType, Program, Source, Sql, Step, Steps};

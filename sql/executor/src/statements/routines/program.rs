@@ -2,9 +2,8 @@
 
 use std::sync::{Arc, Mutex};
 
-use sql_planner::Budget;
 use sql_syntax::ast::TypeName;
-use sql_types::internal::{Type, TypeArena};
+use sql_types::{Budget, Type, TypeArena};
 
 use super::expression::Expression;
 use crate::statements::plan::Plan;

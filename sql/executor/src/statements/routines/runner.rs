@@ -2,11 +2,11 @@
 
 use std::sync::{Arc, Mutex};
 
-use sql_planner::internal::AccessKind;
+use sql_planner::AccessKind;
 use sql_planner::objects::Language;
 use sql_storage::Nested;
 use sql_syntax::ast::{Names, Node};
-use sql_types::internal::{Datum, Error, NO_TYPMOD, Result, Type};
+use sql_types::{Datum, Error, NO_TYPMOD, Result, Type};
 
 use super::expression::Expression;
 use super::frame::{Bindings, convert};
@@ -42,7 +42,7 @@ pub(super) struct Executed {
     /// The statement, if a loop's query is still running. The statements of the loop's body run
     /// inside it.
     pub(super) running: Option<Nested>,
-    _budget: Option<sql_planner::Budget>,
+    _budget: Option<sql_types::Budget>,
 }
 
 /// What reads the rows of a query.

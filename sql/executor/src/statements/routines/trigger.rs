@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use sql_planner::objects::{Callee, Timing, Trigger, row_type};
-use sql_types::internal::{Datum, Error, Result, Type, resolve_function};
+use sql_types::{Datum, Error, Result, Type, resolve_function};
 
 use super::frame::Frame;
 use super::run;
@@ -59,7 +59,7 @@ pub(crate) fn fire(context: &Context, call: &TriggerCall) -> Result<Datum> {
             .collect(),
     );
     // A vector starts at 0, as `TG_ARGV` does.
-    let arguments = sql_types::internal::cast(
+    let arguments = sql_types::cast(
         arguments,
         Type::OidVector,
         Type::Array(&Type::Text),

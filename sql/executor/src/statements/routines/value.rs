@@ -3,7 +3,7 @@
 
 use std::sync::OnceLock;
 
-use sql_types::internal::{ArrayBuffer, Datum, MAX_VALUE_BYTES};
+use sql_types::{ArrayBuffer, Datum, MAX_VALUE_BYTES};
 
 #[derive(Clone)]
 pub(super) struct Value {

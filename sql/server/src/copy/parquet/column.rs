@@ -6,7 +6,7 @@ use bytes::Buf;
 use parquet::column::reader::{ColumnReader, ColumnReaderImpl, get_column_reader};
 use parquet::data_type::DataType;
 use parquet::errors::ParquetError;
-use sql_types::internal::{Datum, Env, Error, Interval, Result, Type, cast, utf8};
+use sql_types::{Datum, Env, Error, Interval, Result, Type, cast, utf8};
 
 use super::pages::{PageMemory, Pages};
 use super::schema::{Meaning, Source};

@@ -3,8 +3,8 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use sql_types::internal::{Budget, Memory, Result};
 use sql_types::spill_file::{Extent, SpillFile};
+use sql_types::{Budget, Memory, Result};
 
 /// A file stays in memory up to this fraction of the statement's limit.
 const RESIDENT_SHARE: usize = 16;

@@ -11,7 +11,7 @@ use parquet::column::page::{Page, PageMetadata, PageReader};
 use parquet::data_type::ByteArray;
 use parquet::errors::ParquetError;
 use parquet::schema::types::ColumnDescPtr;
-use sql_types::internal::{Budget, Env, Error, Result};
+use sql_types::{Budget, Env, Error, Result};
 
 use super::input::{BLOCK_BYTES, Input};
 use super::thrift::{Struct, take, varint};

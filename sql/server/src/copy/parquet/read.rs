@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
-use sql_executor::internal::Row;
-use sql_types::internal::{Budget, Env, Error, Memory, Result, Type};
+use sql_executor::Row;
+use sql_types::{Budget, Env, Error, Memory, Result, Type};
 
 use super::column::{self, Column};
 use super::damaged;

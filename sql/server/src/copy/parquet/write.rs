@@ -10,7 +10,7 @@ use parquet::errors::ParquetError;
 use parquet::file::properties::WriterProperties;
 use parquet::file::writer::SerializedFileWriter;
 use parquet::schema::types::Type as Node;
-use sql_types::internal::{Budget, Datum, Env, Error, Memory, Result, Type, sqlstate};
+use sql_types::{Budget, Datum, Env, Error, Memory, Result, Type, sqlstate};
 
 use super::{DAY_MICROS, DECIMAL_DIGITS_MAX, EPOCH_DAYS};
 use crate::copy::{Column, Layout};

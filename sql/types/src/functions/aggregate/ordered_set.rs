@@ -10,7 +10,7 @@ use super::{Aggregate, Step};
 use crate::error::ensure;
 use crate::functions::Call;
 use crate::functions::registry::{Body, Registry, Scalar};
-use crate::internal::{Datum, Result};
+use crate::{Datum, Result};
 
 pub(super) fn register(r: &mut Registry) {
     let sorted = |step: Step, finish: Scalar| Body::Aggregate(Aggregate::Sorted { step, finish });

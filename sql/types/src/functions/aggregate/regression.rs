@@ -5,7 +5,7 @@ use super::Aggregate;
 use crate::error::ensure;
 use crate::functions::Call;
 use crate::functions::registry::{Body, Registry};
-use crate::internal::{Datum, Result};
+use crate::{Datum, Result};
 
 pub(super) fn register(r: &mut Registry) {
     r.add(

@@ -3,7 +3,7 @@
 use super::{Call, Registry};
 use crate::error::ensure;
 use crate::geometry::{EPSILON, Point, Rectangle, check_overflow, point, sum};
-use crate::internal::{Datum, Result, Type};
+use crate::{Datum, Result, Type};
 
 pub(super) fn register(r: &mut Registry) {
     r.scalar("point(float8, float8) point", |c| {

@@ -5,7 +5,7 @@ use bigdecimal::num_bigint::BigInt;
 
 use super::{Call, Registry};
 use crate::error::ensure;
-use crate::internal::{Datum, Numeric, Result};
+use crate::{Datum, Numeric, Result};
 
 /// The factorial of the next number has more digits than a `numeric`.
 const FACTORIAL_ARGUMENT_MAX: i64 = 32_177;

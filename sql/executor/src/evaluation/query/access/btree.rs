@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use sql_planner::internal::{Comparison, Expr, ExprKind, SortKey};
 use sql_planner::metadata::Table;
+use sql_planner::{Comparison, Expr, ExprKind, SortKey};
 use sql_storage::KeyRange;
-use sql_types::internal::{Datum, Result};
+use sql_types::{Datum, Result};
 
 use super::Keys;
 use super::condition::{Condition, Form, RowComparison, literal_prefix, same_value, sorted_value};

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use sql_planner::internal::{Expr, ExprKind, SortKey};
+use sql_planner::{Expr, ExprKind, SortKey};
 use sql_storage::View;
 use sql_types::Result;
 

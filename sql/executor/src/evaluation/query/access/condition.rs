@@ -1,8 +1,8 @@
 //! Recognizes the conditions that a B-tree can evaluate.
 
 use sql_planner::binder::split_sort_key;
-use sql_planner::internal::{Comparison, Expr, ExprKind};
-use sql_types::internal::{Datum, NO_TYPMOD, Result, Type, Volatility, cast};
+use sql_planner::{Comparison, Expr, ExprKind};
+use sql_types::{Datum, NO_TYPMOD, Result, Type, Volatility, cast};
 
 use crate::evaluation::Context;
 

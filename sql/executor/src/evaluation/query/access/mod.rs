@@ -17,10 +17,10 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 
 use bytes::Bytes;
-use sql_planner::internal::{Comparison, Expr, ExprKind, SortKey};
 use sql_planner::metadata::Table;
+use sql_planner::{Comparison, Expr, ExprKind, SortKey};
 use sql_storage::{KeyRange, View};
-use sql_types::internal::{Datum, Result, Type};
+use sql_types::{Datum, Result, Type};
 
 use self::choice::{Choice, Demand, IndexSearch, Method};
 use self::condition::RowComparison;

@@ -1,6 +1,6 @@
 //! Recognizes an order that a vector index yields.
 
-use sql_planner::internal::{Expr, ExprKind, SortKey};
+use sql_planner::{Expr, ExprKind, SortKey};
 
 use super::condition::{is_fixed, same_value};
 use crate::catalog::rules::BoundIndex;

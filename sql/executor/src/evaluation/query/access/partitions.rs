@@ -6,9 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, OnceLock};
 
-use sql_planner::internal::{Expr, SortKey};
 use sql_planner::metadata::{Oid, Table};
-use sql_types::internal::{Datum, Result};
+use sql_planner::{Expr, SortKey};
+use sql_types::{Datum, Result};
 
 use super::AccessPath;
 use super::choice::{Demand, Method};

@@ -4,9 +4,9 @@
 use std::collections::BTreeSet;
 
 use futures::future::BoxFuture;
-use sql_planner::internal::{Comparison, Expr, ExprKind};
 use sql_planner::metadata::Oid;
-use sql_types::internal::{Datum, Result};
+use sql_planner::{Comparison, Expr, ExprKind};
+use sql_types::{Datum, Result};
 
 use super::condition::{Condition, Form};
 use crate::catalog::partitions::{Partitions, Restriction};

@@ -1,7 +1,7 @@
 //! Guesses what fraction of a table's rows meets a condition, without the values of its operands.
 
-use sql_planner::internal::{Comparison, Expr};
 use sql_planner::metadata::Table;
+use sql_planner::{Comparison, Expr};
 use sql_types::Type;
 
 use super::condition::{Condition, Form};

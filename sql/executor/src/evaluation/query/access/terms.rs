@@ -1,11 +1,11 @@
 //! Searches an index whose entries are terms: every method except B-tree. All conditions are
 //! checked again on the rows.
 
-use sql_planner::internal::{Comparison, Expr, ExprKind};
 use sql_planner::metadata::Table;
+use sql_planner::{Comparison, Expr, ExprKind};
 use sql_storage::{KeyRange, ScanOptions, View};
 use sql_types::index::{Search, Term};
-use sql_types::internal::{Datum, Result};
+use sql_types::{Datum, Result};
 
 use super::Keys;
 use super::condition::{Condition, Form, is_fixed, same_value};

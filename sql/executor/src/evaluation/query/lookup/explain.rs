@@ -1,7 +1,7 @@
 //! A lookup in `EXPLAIN`. It is chosen without statistics, so every step counts as one row.
 
-use sql_planner::internal::Expr;
-use sql_types::internal::quote_ident;
+use sql_planner::Expr;
+use sql_types::quote_ident;
 
 use super::{Lookup, Method, Step};
 use crate::evaluation::Context;

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use sql_planner::internal::{
+use sql_planner::metadata::TableKind;
+use sql_planner::{
     Comparison, Expr, ExprKind, JoinKind, Node, Plan, Query, SimpleSelect, SortKey, TableScan,
 };
-use sql_planner::metadata::TableKind;
 
 use super::{Lookup, Method, Step};
 use crate::catalog::Catalog;

@@ -8,11 +8,10 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 
 use bytes::Bytes;
 use search::{Metric, VectorGraph};
-use sql_planner::internal::Budget;
 use sql_planner::metadata::Table;
 use sql_storage::{KeyRange, RangeVersion, View};
 use sql_types::index::{Distance, VECTOR_TERM_BYTES};
-use sql_types::internal::{Result, vector_elements};
+use sql_types::{Budget, Result, vector_elements};
 
 use crate::catalog::rules::BoundIndex;
 use crate::evaluation::Context;

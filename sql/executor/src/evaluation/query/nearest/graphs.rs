@@ -9,10 +9,9 @@ use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use sql_planner::Memory;
 use sql_planner::metadata::{Oid, Table};
 use sql_storage::{Database, Isolation, KeyRange};
-use sql_types::Result;
+use sql_types::{Memory, Result};
 use tokio::sync::{Notify, RwLock};
 
 use super::graph::{Graph, row_key};

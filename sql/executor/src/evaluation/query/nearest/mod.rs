@@ -11,9 +11,9 @@ use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use sql_planner::internal::{Budget, Expr};
+use sql_planner::Expr;
 use sql_storage::View;
-use sql_types::internal::{Datum, Result, vector_elements};
+use sql_types::{Budget, Datum, Result, vector_elements};
 
 pub(crate) use self::graphs::Graphs;
 use super::access::AccessPath;

@@ -5,9 +5,9 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use futures::future::{BoxFuture, try_join_all};
-use sql_planner::internal::{Budget, Expr, ExprKind};
+use sql_planner::{Expr, ExprKind};
 use sql_storage::View;
-use sql_types::internal::{Result, sort_interruptibly};
+use sql_types::{Budget, Result, sort_interruptibly};
 
 use super::{Cursor, PARALLEL_RANGES};
 use crate::catalog::partitions::convert;

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use sql_types::internal::{Result, row_size};
+use sql_types::{Result, row_size};
 
 use super::{Pending, Work};
 use crate::evaluation::Context;

@@ -7,7 +7,7 @@ use std::ops::Range;
 use sql_planner::metadata::{Index, Oid, Table};
 use sql_planner::objects::IndexOptions;
 use sql_storage::{Isolation, ScanOptions, SortedRows, View};
-use sql_types::internal::{Datum, Error, Result, sqlstate};
+use sql_types::{Datum, Error, Result, sqlstate};
 
 use crate::catalog::rules::BoundIndex;
 use crate::evaluation::large_values::{RowSource, expansion_batches};

@@ -8,7 +8,7 @@ use sql_planner::metadata::{Index, IndexKey, Oid, Table};
 use sql_planner::objects::IndexOptions;
 use sql_syntax::ast::Names;
 use sql_types::index::OperatorClass;
-use sql_types::internal::{Collation, Error, Result};
+use sql_types::{Collation, Error, Result};
 
 use crate::catalog::rules::{BoundIndex, bind_key};
 use crate::statements::ddl::Editor;
