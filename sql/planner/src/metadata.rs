@@ -113,7 +113,7 @@ pub struct Column {
     pub dropped: bool,
     /// Set by `COMMENT ON`.
     pub comment: Option<String>,
-    /// Its `COLLATE` clause. It needs feature level 6.
+    /// Its `COLLATE` clause.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub collation: Option<sql_types::Collation>,
     /// The value in the rows that were stored before the column was added, in the form of

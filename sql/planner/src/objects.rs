@@ -269,7 +269,7 @@ pub struct RelationOptions {
     pub has_postgres_hash: bool,
     pub partition_of: Option<(Oid, PartitionBound)>,
     /// For each index and foreign key of a partition's parent, the partition's own that is attached
-    /// to it. A partition from before feature level 6 has no such list.
+    /// to it. A partition from before format 4 has no such list.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub attachments: Option<BTreeMap<Oid, Oid>>,
     pub on_commit: Option<OnCommit>,
@@ -350,12 +350,6 @@ impl IndexOptions {
         let version = self.collation_version.as_deref();
         version.is_some_and(|version| version != Collation::VERSION)
     }
-
-    fn needs_fifth_format(&self) -> bool {
-        self.collation_version.is_some()
-            || !self.declared_collations.is_empty()
-            || matches!(self.method.as_deref(), Some("hnsw" | "ivfflat"))
-    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
@@ -434,70 +428,6 @@ impl Object {
         domain: Domain -> Table,
         composite: Composite -> Table
     );
-
-    /// Whether it has anything that only the fourth storage format can hold, and what that is.
-    pub fn fourth_format_feature(&self) -> Option<&'static str> {
-        let role = self.role();
-        let options = self.options();
-        let features = [
-            (
-                !self.revoked_from_owner.is_empty(),
-                "revoking a privilege from an owner",
-            ),
-            (
-                !self.detailed_grants.is_empty(),
-                "a column privilege or grant option",
-            ),
-            (self.is_private_type, "revoking the use of a type"),
-            (
-                options.is_some_and(|own| own.attachments.is_some()),
-                "this partition",
-            ),
-            (options.is_some_and(|own| own.is_unlogged), "UNLOGGED"),
-            (
-                options.is_some_and(|own| !own.inheritance.is_empty()),
-                "inheritance",
-            ),
-            (
-                role.is_some_and(|own| own.generation > 0),
-                "using the name of a deleted user",
-            ),
-            (
-                role.is_some_and(|own| {
-                    own.creates_databases || own.creates_roles || !own.admins.is_empty()
-                }),
-                "this option of a role",
-            ),
-        ];
-        features
-            .into_iter()
-            .find_map(|(is_used, name)| is_used.then_some(name))
-    }
-
-    /// The same for the fifth format.
-    pub fn fifth_format_feature(&self) -> Option<&'static str> {
-        match &self.definition {
-            Definition::Operator(_) => Some("an operator"),
-            Definition::Range(_) => Some("a range type"),
-            Definition::Collation(_) => Some("a collation"),
-            Definition::Cast(_) => Some("a cast"),
-            Definition::Builtin(_) => Some("a privilege on a built-in object or parameter"),
-            Definition::SearchConfiguration(_) => Some("a text search configuration"),
-            Definition::Dictionary(_) => Some("a text search dictionary"),
-            Definition::Options(own) if !own.delete_set_columns.is_empty() => {
-                Some("a referential action with a column list")
-            }
-            Definition::Options(own) if !own.partition_collations.is_empty() => {
-                Some("a partition key with a collation")
-            }
-            Definition::Options(own) => own
-                .indexes
-                .values()
-                .any(IndexOptions::needs_fifth_format)
-                .then_some("this index"),
-            _ => None,
-        }
-    }
 
     /// The roles that it names as its owner, in its privileges or in a policy.
     pub fn dependent_roles(&self) -> impl Iterator<Item = &String> {

@@ -154,7 +154,6 @@ impl Server {
             values.extend(analytics.metrics());
             _ = self.storage.report_metrics(&values).await;
             _ = self.instance.report_custom_metrics().await;
-            _ = self.storage.check_feature_level().await;
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }

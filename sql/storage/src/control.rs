@@ -1,6 +1,6 @@
 //! The process's handle on the engine: databases, users, certificates, the audit log and metrics.
 
-use crate::link::{Delivery, Link, Target, is_unknown_request};
+use crate::link::{Delivery, Link, Target};
 use crate::resp::{Args, Reply, malformed};
 use crate::{Config, Database, lock};
 use sql_types::{Error, Result, sqlstate};
@@ -9,12 +9,8 @@ use std::collections::HashMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::io;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use tokio::runtime::{Builder, Handle};
-
-/// The highest feature level that makes a difference to this process.
-pub(crate) const LATEST_LEVEL: u64 = 6;
 
 /// A user of the server who may use SQL.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,8 +47,6 @@ pub struct Storage(Arc<Shared>);
 struct Shared {
     config: Arc<Config>,
     client: u64,
-    /// The highest feature level that the cluster is known to have reached.
-    level: Arc<AtomicU64>,
     node: Link,
     leader: Link,
     databases: Mutex<HashMap<String, Database>>,
@@ -80,7 +74,6 @@ impl Storage {
         Ok(Storage(Arc::new(Shared {
             config,
             client,
-            level: Arc::default(),
             node,
             leader,
             databases: Mutex::default(),
@@ -95,7 +88,6 @@ impl Storage {
         let Shared {
             config,
             client,
-            level,
             databases,
             renewals,
             ..
@@ -106,20 +98,8 @@ impl Storage {
         }
         databases
             .entry(store.to_owned())
-            .or_insert_with(|| Database::open(config, store, *client, level, renewals))
+            .or_insert_with(|| Database::open(config, store, *client, renewals))
             .clone()
-    }
-
-    /// Finds out the cluster's feature level, which never falls.
-    pub async fn check_feature_level(&self) -> Result<()> {
-        if self.0.level.load(Ordering::Relaxed) < LATEST_LEVEL {
-            let level = self
-                .call_node(Args::of(&["GATEWAY", "SQL", "LEVEL"]))
-                .await?
-                .unsigned()?;
-            self.0.level.fetch_max(level, Ordering::Relaxed);
-        }
-        Ok(())
     }
 
     /// Authenticates a client. `credentials` are empty (the default user), a verified name, or a
@@ -145,16 +125,7 @@ impl Storage {
 
     /// The SCRAM verifier of a user who has one.
     pub async fn scram_verifier(&self, user: &str) -> Result<Option<String>> {
-        self.check_feature_level().await?;
-        if self.0.level.load(Ordering::Relaxed) < 4 {
-            return Ok(None);
-        }
-        self.0
-            .leader
-            .call(
-                &[Args::of(&["GATEWAY", "SQL", "SCRAM", user]).request()],
-                Delivery::Exclusive,
-            )
+        self.ask_leader(&["SCRAM", user])
             .await?
             .optional(Reply::text)
     }
@@ -240,28 +211,11 @@ impl Storage {
 
     /// The users who may use SQL.
     pub async fn users(&self) -> Result<Vec<User>> {
-        let users = match self.ask_for_generations(&["USERS", "GENERATIONS"]).await? {
-            Some(reply) => reply
-                .list()?
-                .into_iter()
-                .map(|entry| self.parse_listed_user(entry))
-                .collect::<Result<Vec<_>>>()?,
-            None => {
-                let reply = self
-                    .0
-                    .leader
-                    .call(
-                        &[Args::of(&["GATEWAY", "SQL", "USERS"]).request()],
-                        Delivery::Exclusive,
-                    )
-                    .await?;
-                reply
-                    .list()?
-                    .into_iter()
-                    .map(parse_user)
-                    .collect::<Result<_>>()?
-            }
-        };
+        let reply = self.ask_leader(&["USERS", "GENERATIONS"]).await?;
+        let entries = reply.list()?.into_iter();
+        let users = entries
+            .map(|entry| self.parse_listed_user(entry))
+            .collect::<Result<Vec<_>>>()?;
         *lock(&self.0.users) = users.as_slice().into();
         Ok(users)
     }
@@ -274,9 +228,8 @@ impl Storage {
 
     /// Asks for the generation of a name, which need not be that of an existing user.
     pub async fn read_generation(&self, name: &str) -> Result<u64> {
-        if let Some(reply) = self.ask_for_generations(&["GENERATION", name]).await? {
-            self.note_generation(name, reply.unsigned()?);
-        }
+        let reply = self.ask_leader(&["GENERATION", name]).await?;
+        self.note_generation(name, reply.unsigned()?);
         Ok(self.generation(name))
     }
 
@@ -289,18 +242,6 @@ impl Storage {
             .filter(|user| generations.contains_key(&user.name))
             .map(|user| user.name.clone())
             .collect()
-    }
-
-    /// `None` if the leader runs release 0.2.0, which has no generations and no other way to report
-    /// that.
-    async fn ask_for_generations(&self, words: &[&str]) -> Result<Option<Reply>> {
-        let request = Args::of(&["GATEWAY", "SQL"])
-            .append(&Args::of(words))
-            .request();
-        match self.0.leader.call(&[request], Delivery::Exclusive).await {
-            Err(error) if is_unknown_request(&error) => Ok(None),
-            reply => reply.map(Some),
-        }
     }
 
     fn parse_listed_user(&self, entry: Reply) -> Result<User> {
@@ -328,26 +269,12 @@ impl Storage {
 
     /// Whether the secret that `user` logged in with is a token that is no longer valid.
     pub async fn is_token_revoked(&self, user: &str, secret: &str) -> Result<bool> {
-        self.0
-            .leader
-            .call(
-                &[Args::of(&["GATEWAY", "SQL", "REVOKED", user, secret]).request()],
-                Delivery::Exclusive,
-            )
-            .await?
-            .flag()
+        self.ask_leader(&["REVOKED", user, secret]).await?.flag()
     }
 
     /// Whether the user's ACL allows `sql.destroy`.
     pub async fn may_drop_databases(&self, user: &str) -> Result<bool> {
-        self.0
-            .leader
-            .call(
-                &[Args::of(&["GATEWAY", "SQL", "MAYDROP", user]).request()],
-                Delivery::Exclusive,
-            )
-            .await?
-            .flag()
+        self.ask_leader(&["MAYDROP", user]).await?.flag()
     }
 
     /// Returns `None` if the settings still have this version.
@@ -437,6 +364,14 @@ impl Storage {
 
     pub(crate) fn config(&self) -> &Config {
         &self.0.config
+    }
+
+    /// Sends a subcommand of `GATEWAY SQL` to the leader.
+    async fn ask_leader(&self, args: &[&str]) -> Result<Reply> {
+        let request = Args::of(&["GATEWAY", "SQL"])
+            .append(&Args::of(args))
+            .request();
+        self.0.leader.call(&[request], Delivery::Exclusive).await
     }
 
     async fn call_node(&self, args: Args) -> Result<Reply> {

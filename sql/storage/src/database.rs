@@ -50,8 +50,6 @@ struct Shared {
     client: u64,
     /// The runtime of the lease renewals, which busy statements cannot delay.
     renewals: Handle,
-    /// The feature level of the cluster.
-    level: Arc<AtomicU64>,
     /// Whether it is known to have several stores. Until then, any key is in the home store.
     is_distributed: AtomicBool,
     home: Arc<Store>,
@@ -96,7 +94,6 @@ impl Database {
         config: &Arc<Config>,
         name: &str,
         client: u64,
-        level: &Arc<AtomicU64>,
         renewals: &Handle,
     ) -> Database {
         let splits = SplitMonitor::default();
@@ -104,7 +101,6 @@ impl Database {
             config: config.clone(),
             client,
             renewals: renewals.clone(),
-            level: level.clone(),
             is_distributed: AtomicBool::new(false),
             home: Arc::new(Store::new(config, name.to_owned(), &splits.has_new_epoch).into_home()),
             others: Mutex::default(),
@@ -136,7 +132,7 @@ impl Database {
     }
 
     /// Estimates the size of the committed keys and values in a range, with index entries packed as
-    /// they are stored. It needs feature level 6.
+    /// they are stored.
     pub async fn stored_bytes(&self, range: &KeyRange) -> Result<u64> {
         let args = Args::default().arg(&range.start).arg(&range.end);
         self.call_count(range, &args.arg("BYTES")).await
@@ -155,8 +151,7 @@ impl Database {
         .unsigned()
     }
 
-    /// The newest keys and values at positions within a range, until they exceed `bytes_max`. It
-    /// needs feature level 4.
+    /// The newest keys and values at positions within a range, until they exceed `bytes_max`.
     pub async fn sample(
         &self,
         range: &KeyRange,
@@ -207,16 +202,6 @@ impl Database {
             self.store(place).link.disconnect();
         }
         Ok(())
-    }
-
-    /// Whether every node of the cluster is at feature level 4.
-    pub fn is_level_4(&self) -> bool {
-        self.0.level.load(Ordering::Relaxed) >= 4
-    }
-
-    /// The same for level 6.
-    pub fn is_level_6(&self) -> bool {
-        self.0.level.load(Ordering::Relaxed) >= 6
     }
 
     pub(crate) fn is_in_use(&self) -> bool {
@@ -286,10 +271,6 @@ impl Database {
             delivery,
             reservation,
         };
-        // An older engine does not know `TRY`.
-        if !self.is_level_4() {
-            request.allow_waiting();
-        }
         loop {
             match store.send(&store.link, request).await {
                 Ok(Some(response)) => {

@@ -20,7 +20,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::runtime::{self, Handle};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout};
-use wire::{Code, Redirect, ServerError};
+use wire::{Code, Redirect};
 
 /// How long a request waits for an election, recovery or partition move.
 const RETRY_WINDOW: Duration = Duration::from_secs(15);
@@ -89,14 +89,6 @@ impl Delivery {
     }
 }
 
-/// What is known of the feature level that a request needs.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Level {
-    MayBeLower,
-    /// The cluster has it. A group that refuses the request is about to learn of that.
-    Reached,
-}
-
 type Call = (Bytes, oneshot::Sender<Reply>);
 
 /// A shared connection.
@@ -149,15 +141,14 @@ impl Link {
 
     /// Sends requests in turn on one connection, stops at an error, and returns the last reply.
     pub(crate) async fn call(&self, requests: &[Bytes], delivery: Delivery) -> Result<Reply> {
-        self.call_at_level(requests, delivery, Level::MayBeLower, None)
-            .await
+        self.call_in_order(requests, delivery, None).await
     }
 
-    pub(crate) async fn call_at_level(
+    /// Like [`Link::call`]. With a reservation, it follows the requests that have earlier ones.
+    pub(crate) async fn call_in_order(
         &self,
         requests: &[Bytes],
         delivery: Delivery,
-        level: Level,
         reservation: Option<&Reservation>,
     ) -> Result<Reply> {
         if let Some(reservation) = reservation.filter(|_| !delivery.is_shared()) {
@@ -184,7 +175,7 @@ impl Link {
                 .unwrap_or_else(|late| Err(late.into())),
             };
             let cause = match result {
-                Ok(Reply::Error(error)) if self.should_retry(&error, level) => error,
+                Ok(Reply::Error(error)) if self.should_retry(&error) => error,
                 Ok(Reply::Error(error)) => return Err(translate(&error)),
                 Ok(reply) => return Ok(reply),
                 Err(_) if is_sent && !delivery.may_repeat() => {
@@ -221,15 +212,11 @@ impl Link {
     }
 
     /// These errors mean that the request did not run.
-    fn should_retry(&self, error: &str, level: Level) -> bool {
+    fn should_retry(&self, error: &str) -> bool {
         if let Some(redirect) = Redirect::parse_moved(error) {
             // A store's slot never changes, so it may be known already.
             _ = self.slot.set(redirect.slot.0);
             return true;
-        }
-        let (prefix, _) = wire::error::split(error);
-        if prefix == "UPGRADE" {
-            return level == Level::Reached;
         }
         match Code::of(error) {
             Code::ReadOnly => self.config.is_replica_set,
@@ -429,11 +416,6 @@ fn translate(error: &str) -> Error {
         _ => sqlstate::SYSTEM_ERROR,
     };
     Error::new(code, message)
-}
-
-/// Whether the engine lacks a `GATEWAY SQL` request, as release 0.2.0 does for the newer ones.
-pub(crate) fn is_unknown_request(error: &Error) -> bool {
-    *error == translate(&ServerError::Syntax.to_string())
 }
 
 fn storage_full(cause: &str) -> Error {

@@ -32,12 +32,10 @@ pub(crate) struct Parts<'a> {
     pub(crate) dropped: Vec<&'a KeyRange>,
     pub(crate) operations: &'a [Operation],
     pub(crate) operations_max: usize,
-    /// Sends adjacent puts as one argument, which needs feature level 4.
-    pub(crate) packs: bool,
 }
 
 impl Parts<'_> {
-    /// `None` after the last part.
+    /// `None` after the last part. Adjacent puts are packed into one argument.
     pub(crate) fn encode_next(&mut self) -> Result<Option<Args>> {
         let mut part = Args::default();
         let mut puts = Vec::new();
@@ -48,11 +46,10 @@ impl Parts<'_> {
             if let Some((key, value)) = self.writes.current() {
                 if !self.dropped.iter().any(|range| range.contains(key)) {
                     match value {
-                        Some(value) if self.packs => {
+                        Some(value) => {
                             pack(&mut puts, key);
                             pack(&mut puts, value);
                         }
-                        Some(value) => part = part.arg("PUT").arg(key).arg(value),
                         None => part = end_puts(part, &mut puts).arg("DEL").arg(key),
                     }
                     let is_loaded = self.writes.is_from_oldest(self.loaded_sources);

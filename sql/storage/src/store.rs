@@ -1,6 +1,6 @@
 //! Sends commands to one store, and remembers what its replies show about its epoch and its WAL.
 
-use crate::link::{Delivery, Level, Link, Reservation, Target};
+use crate::link::{Delivery, Link, Reservation, Target};
 use crate::resp::{Args, Reply};
 use crate::{Config, Place, Worker, lock};
 use sql_types::Result;
@@ -161,19 +161,9 @@ impl Store {
             _ if BLOCKING_COMMANDS.contains(&command) => header.arg("BLOCK").number(BLOCK_MS),
             _ => header,
         };
-        let level = if command == "SQL.RUN" {
-            Level::Reached
-        } else {
-            Level::MayBeLower
-        };
-        link.call_at_level(
-            &[header.append(args).request()],
-            delivery,
-            level,
-            reservation,
-        )
-        .await?
-        .optional(|reply| self.read_response(position.transaction, reply))
+        link.call_in_order(&[header.append(args).request()], delivery, reservation)
+            .await?
+            .optional(|reply| self.read_response(position.transaction, reply))
     }
 
     fn read_response(&self, transaction: u64, reply: Reply) -> Result<Response> {

@@ -1,7 +1,5 @@
 //! The modes of locks on the keys that stand for tables.
 
-use crate::LockMode;
-
 /// PostgreSQL's table lock modes, in the order of its numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[allow(missing_docs, reason = "they have the names of `LOCK TABLE`")]
@@ -28,16 +26,6 @@ impl TableMode {
             TableMode::ShareRowExclusive => "SHAREROWEXCLUSIVE",
             TableMode::Exclusive => "EXCLUSIVE",
             TableMode::AccessExclusive => "UPDATE",
-        }
-    }
-
-    /// An engine below feature level 6 may have only the row modes. Writers hold `KeyShare` there,
-    /// so every mode that excludes them becomes `Update`.
-    pub(crate) fn as_row_mode(self) -> LockMode {
-        match self {
-            _ if self <= TableMode::RowExclusive => LockMode::KeyShare,
-            TableMode::ShareUpdateExclusive => LockMode::NoKeyUpdate,
-            _ => LockMode::Update,
         }
     }
 }

@@ -347,12 +347,6 @@ impl Type {
         }
     }
 
-    /// Whether release 0.2.0 lacks this built-in type, or its element.
-    pub fn needs_level_6(self) -> bool {
-        let ty = self.element().unwrap_or(self);
-        ty > Type::AnyCompatibleArray && !ty.is_user_defined()
-    }
-
     /// Whether the first SQL storage format has this type.
     pub fn is_in_first_format(self) -> bool {
         self.element().unwrap_or(self) <= Type::Record

@@ -30,8 +30,7 @@ impl ColumnCache {
         let table = table.clone();
         produce(move |sink| async move {
             let stored = context.stored_rows(&table);
-            let key = (is_enabled && stored.is_committed && stored.store.is_level_4())
-                .then(|| key(&context, &table));
+            let key = (is_enabled && stored.is_committed).then(|| key(&context, &table));
             let mut entry = cache.entry_for(key, &stored, &table, &positions);
             if key.is_some() {
                 let (version, changed) = stored

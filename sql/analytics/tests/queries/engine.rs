@@ -12,7 +12,7 @@ use ring::hmac;
 use sql_storage::Config;
 use sqlstore::SERVICE;
 use store::testing::Harness;
-use store::{Attempt, Command, Error, FeatureLevel, Outcome, Stores, Value, array};
+use store::{Attempt, Command, Error, Outcome, Stores, Value, array};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::watch;
@@ -112,7 +112,6 @@ impl Engine {
         Ok(match args {
             [b"OPEN", secret] if *secret == self.secret.as_bytes() => "ME".into(),
             [b"SQL", b"ATTACH", _] => CORE.into(),
-            [b"SQL", b"LEVEL"] => u64::from(FeatureLevel::LATEST.0).into(),
             [b"SQL", b"SNAPSHOTSONLY"] => false.into(),
             [b"SQL", b"LOCATE", _] => array!["main", CORE, group_number, self.worker_token()],
             [b"SQL", b"GENERATION", _] => generation.into(),

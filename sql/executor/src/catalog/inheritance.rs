@@ -1,7 +1,7 @@
 //! Finds the indexes and constraints of a partition that are attached to those of its ancestors.
 //!
 //! A partition's options list its attached indexes and foreign keys. A key constraint follows its
-//! index, and a check its name. In a partition from before feature level 6, which has no list, the
+//! index, and a check its name. In a partition from before format 4, which has no list, the
 //! first definition that equals the parent's counts as attached.
 
 use sql_planner::definition::move_columns;
@@ -173,7 +173,7 @@ fn operator_family(key: &IndexKey) -> Option<&str> {
     }
 }
 
-/// The rule of release 0.2.0. Several equal indexes of the parent have the partition's in the order
+/// The rule without a list. Several equal indexes of the parent have the partition's in the order
 /// of their creation.
 fn first_equal_index<'a>(
     catalog: &Catalog,

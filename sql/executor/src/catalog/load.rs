@@ -111,7 +111,7 @@ impl Catalog {
             (record::FORMAT, None) => {}
             (record::FORMAT, Some(value)) => {
                 let format: u32 = layout::decode_record(value)?;
-                let is_known = (layout::FIRST_FORMAT..=layout::SEVENTH_FORMAT).contains(&format);
+                let is_known = (layout::FIRST_FORMAT..=layout::LATEST_FORMAT).contains(&format);
                 ensure!(
                     is_known,
                     FEATURE_NOT_SUPPORTED,

@@ -2,9 +2,7 @@
 //! reading all of it.
 //!
 //! A commit that changes the catalog locks the log's head last, so entries are numbered in commit
-//! order. The log is only a hint: where an entry is missing, readers compare every record. Older
-//! releases write no entries, but all DDL rewrites the format record. A commit that is logged marks
-//! that record, and leaves its own entry out if it finds the record unmarked.
+//! order. The log is only a hint: where an entry is missing, readers compare every record.
 
 use std::collections::BTreeSet;
 
@@ -14,14 +12,12 @@ use sql_planner::metadata::Oid;
 use sql_storage::{LockMode, LockWait, Transaction, View};
 use sql_types::Result;
 
-use crate::foundation::layout::{self, CATALOG, CATALOG_LOG, record};
+use crate::foundation::layout::{self, CATALOG, CATALOG_LOG};
 
 /// Older entries are deleted.
 const ENTRIES_MAX: u64 = 1024;
 /// A commit that changes more records gets no entry.
 const ENTRY_RECORDS_MAX: usize = 1024;
-/// The first format's number, with white space that older releases accept and never write.
-const MARKED_FORMAT: &[u8] = b"1\n";
 
 /// The kind and OID of a catalog record.
 pub(super) type RecordId = (u8, Oid);
@@ -41,11 +37,10 @@ impl Log {
     /// The log in the snapshot of `transaction`, which may be older or newer than this one.
     pub(super) async fn read(&self, transaction: &Transaction) -> Result<Self> {
         let found = transaction
-            .get_committed(&[format_key(), head_key()], View::Statement)
+            .get_committed(&[head_key()], View::Statement)
             .await?;
-        let position = found[1]
+        let position = found[0]
             .as_deref()
-            .filter(|_| is_marked(&found[0]))
             .map(layout::decode_record::<u64>)
             .transpose()?;
         let epoch = transaction.epoch();
@@ -96,8 +91,7 @@ impl Log {
     }
 }
 
-/// Makes the commit of a transaction advance the catalog's version and add an entry to the log. The
-/// transaction must hold a lock on the format record.
+/// Makes the commit of a transaction advance the catalog's version and add an entry to the log.
 pub(crate) fn announce_change(transaction: &Transaction) {
     transaction.change_catalog_with(|transaction| Box::pin(add_entry(transaction)));
 }
@@ -119,28 +113,13 @@ async fn add_entry(transaction: &Transaction) -> Result<()> {
         .as_deref()
         .map_or(Ok(0), layout::decode_record::<u64>)?
         + 1;
-    if changes.len() <= ENTRY_RECORDS_MAX
-        && is_marked(
-            &transaction
-                .get_committed(&[format_key()], View::Latest)
-                .await?[0],
-        )
-    {
+    if changes.len() <= ENTRY_RECORDS_MAX {
         transaction.put(entry_key(number), layout::encode_record(&changes)?)?;
     }
     if number > ENTRIES_MAX {
         transaction.delete(entry_key(number - ENTRIES_MAX))?;
     }
-    transaction.put(head_key(), layout::encode_record(&number)?)?;
-    transaction.put(format_key(), Bytes::from_static(MARKED_FORMAT))
-}
-
-fn is_marked(format: &Option<Bytes>) -> bool {
-    format.as_deref() == Some(MARKED_FORMAT)
-}
-
-fn format_key() -> Bytes {
-    layout::catalog_key(record::FORMAT, 0)
+    transaction.put(head_key(), layout::encode_record(&number)?)
 }
 
 fn head_key() -> Bytes {
@@ -156,6 +135,7 @@ fn entry_key(number: u64) -> Bytes {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::foundation::layout::record;
 
     fn log(position: Option<u64>, numbers: &[u64]) -> Log {
         Log {

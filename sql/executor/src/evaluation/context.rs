@@ -319,17 +319,6 @@ impl Context {
         Ok(table)
     }
 
-    pub(crate) fn require_level_6(&self, feature: &str) -> Result<()> {
-        if self.session().database.store.is_level_6() {
-            return Ok(());
-        }
-        let error = error!(
-            OBJECT_NOT_IN_PREREQUISITE_STATE,
-            "{feature} needs feature level 6"
-        );
-        Err(error.with_hint("Upgrade every node, then run `corewheel cluster finalize-upgrade`."))
-    }
-
     /// What the scalar evaluator needs.
     pub fn eval(&self) -> sql_planner::Context<'_> {
         sql_planner::Context {
@@ -459,18 +448,6 @@ impl sql_planner::Catalog for Context {
 
     fn letters(&self) -> sql_types::Letters {
         self.catalog().locale().letters()
-    }
-
-    fn check_storable(&self, function: &Function) -> Result<()> {
-        if function.needs_level_6() {
-            self.require_level_6(&format!("storing this call of {}", function.name))
-        } else {
-            Ok(())
-        }
-    }
-
-    fn check_storable_syntax(&self, feature: &str) -> Result<()> {
-        self.require_level_6(&format!("storing {feature}"))
     }
 
     fn check_callable(&self, function: &Function, args: &[Expr]) -> Result<()> {

@@ -43,8 +43,7 @@ const TERMINATION_TIMEOUT: Duration = Duration::from_secs(15);
 struct Record {
     #[serde(flatten)]
     database: Database,
-    /// The [generation](Storage::generation) of the owner's name, unless that is zero. It needs
-    /// feature level 6.
+    /// The [generation](Storage::generation) of the owner's name, unless that is zero.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     owner_generation: Option<NonZeroU64>,
 }

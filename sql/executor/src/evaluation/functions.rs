@@ -173,7 +173,6 @@ impl Context {
             "permission denied for function pg_accept_split_transactions"
         );
         self.require_writable("pg_accept_split_transactions()")?;
-        self.require_level_6("finding split transactions")?;
         self.wait(self.session().database.store.accept_splits())
             .map(|splits| !splits.is_empty())
     }

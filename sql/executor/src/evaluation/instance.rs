@@ -82,7 +82,7 @@ pub(crate) struct OpenDatabase {
     pub(crate) counters: Arc<DatabaseCounters>,
     pub(crate) lock: tokio::sync::Mutex<Weak<DatabaseLock>>,
     /// Set once the database is known to have the record of that format.
-    pub(crate) sixth_format: tokio::sync::OnceCell<()>,
+    pub(crate) large_values_format: tokio::sync::OnceCell<()>,
 }
 
 struct KnownDatabase {
@@ -180,7 +180,7 @@ impl Instance {
                     listeners: Listeners::default(),
                     counters: lock(&self.counters).entry(oid).or_default().clone(),
                     lock: Default::default(),
-                    sixth_format: Default::default(),
+                    large_values_format: Default::default(),
                 })
             });
         let excess = all

@@ -1,5 +1,5 @@
-//! The locale of each database. It is decided once and kept in the list of databases, apart from
-//! the records that release 0.2.0 reads. A database without an entry has the `C` locale.
+//! The locale of each database. It is decided once and kept in the list of databases. A database
+//! without an entry predates locales, and has the `C` locale.
 
 use bytes::Bytes;
 use sql_planner::metadata::Oid;
@@ -39,7 +39,7 @@ impl Instance {
     }
 
     /// No statement creates `postgres`, so it counts as new until it has a catalog. The choice is
-    /// stored even if it is `C`, so that processes agree across a change of the feature level.
+    /// stored even if it is `C`, so that processes with different settings agree.
     async fn decide_default_locale(&self) -> Result<Locale> {
         let reader = self
             .store(DEFAULT_DATABASE_OID)
@@ -100,30 +100,12 @@ impl Instance {
         database: Oid,
         options: &LocaleOptions,
     ) -> Result<Locale> {
-        self.storage.check_feature_level().await?;
-        let is_level_6 = self.store(database).is_level_6();
-        let configured = self.default_locale.get().cloned().filter(|_| is_level_6);
-        let default_ctype = if is_level_6 { "C.UTF-8" } else { "C" };
+        let configured = self.default_locale.get().map(String::as_str);
         let locale = Locale::new(
-            options
-                .collate
-                .as_deref()
-                .or(configured.as_deref())
-                .unwrap_or("C"),
-            options
-                .ctype
-                .as_deref()
-                .or(configured.as_deref())
-                .unwrap_or(default_ctype),
+            options.collate.as_deref().or(configured).unwrap_or("C"),
+            options.ctype.as_deref().or(configured).unwrap_or("C.UTF-8"),
             options.icu.as_deref(),
         )?;
-        let is_as_released =
-            locale.letters() == Default::default() && locale.collation.is_bytewise();
-        ensure!(
-            is_level_6 || is_as_released,
-            OBJECT_NOT_IN_PREREQUISITE_STATE,
-            "a locale other than C needs feature level 6"
-        );
         transaction.put(locale_key(database), layout::encode_record(&locale)?)?;
         Ok(locale)
     }

@@ -18,11 +18,6 @@ impl Context {
         let store = &self.session().database.store;
         let mut locations = BTreeMap::new();
         let mut rows = Vec::new();
-        ensure!(
-            store.is_level_4(),
-            OBJECT_NOT_IN_PREREQUISITE_STATE,
-            "corewheel.placement is available once every node is upgraded"
-        );
         let stored = catalog.tables().filter(|table| {
             matches!(
                 table.kind,

@@ -1,8 +1,8 @@
 //! The sizes of relations and databases: the keys and values of their committed rows and index
-//! entries and large values, estimated from an exact count and a sample.
+//! entries and large values, as the store estimates them.
 
 use sql_planner::metadata::{Oid, Table, TableKind};
-use sql_storage::{Database, Isolation, KeyRange};
+use sql_storage::{Database, Isolation};
 use sql_types::{Datum, Result};
 
 use super::Context;
@@ -10,34 +10,16 @@ use super::databases::unknown_database;
 use crate::foundation::layout;
 use crate::foundation::names::READ_ALL_STATS;
 
-const SAMPLE_ROWS: u64 = 32;
-const SAMPLE_BYTES_MAX: usize = 1 << 20;
-
 /// The number of the rows or entries with one key prefix, and their size with their large values.
 async fn measure(store: &Database, storage: u32) -> Result<(u64, u64)> {
     let range = layout::range(storage);
     let count = store.count(&range).await?;
-    let bytes = if count == 0 || !store.is_level_4() {
-        0
-    } else if store.is_level_6() {
-        let chunks = layout::large::chunk_range(storage);
-        store.stored_bytes(&range).await? + store.stored_bytes(&chunks).await?
-    } else {
-        sampled_bytes(store, &range, count).await?
-    };
+    if count == 0 {
+        return Ok((0, 0));
+    }
+    let chunks = layout::large::chunk_range(storage);
+    let bytes = store.stored_bytes(&range).await? + store.stored_bytes(&chunks).await?;
     Ok((count, bytes))
-}
-
-/// For a store that cannot measure itself. It has neither posting lists nor large values.
-async fn sampled_bytes(store: &Database, range: &KeyRange, count: u64) -> Result<u64> {
-    let wanted = count.min(SAMPLE_ROWS);
-    let positions = Vec::from_iter((0..wanted).map(|number| number * count / wanted));
-    let sample = store.sample(range, &positions, SAMPLE_BYTES_MAX).await?;
-    let bytes: u64 = sample
-        .iter()
-        .map(|(key, value)| (key.len() + value.len()) as u64)
-        .sum();
-    Ok(bytes * count / sample.len().max(1) as u64)
 }
 
 fn row_storage(table: &Table) -> Option<u32> {

@@ -36,23 +36,15 @@ use sql_types::{Datum, Error, Result, codec};
 
 use super::Row;
 
-/// Covers the catalog records and the key and row encodings. A database stays in the first format,
-/// which older releases read, until it gets an object, column type or missing value of the second.
-/// Each format has a record of its own.
+/// The format of the catalog records and of the key and row encodings. Each format only adds to the
+/// previous ones, which `docs/internals/sql.md` lists. A database is in the highest format that has
+/// a [record](format_key), and all DDL records this one.
+pub(crate) const LATEST_FORMAT: u32 = 7;
+/// Every database with a catalog has the record of this format.
 pub(crate) const FIRST_FORMAT: u32 = 1;
-pub(crate) const FORMAT_VERSION: u32 = 2;
-/// Has tables outside the home store.
-pub(crate) const DISTRIBUTED_FORMAT: u32 = 3;
-/// Has privileges that were revoked from an owner, options of schemas, the attachments of
-/// partitions and the generations of roles.
-pub(crate) const FOURTH_FORMAT: u32 = 4;
-/// Has the types that release 0.2.0 lacks, collations, indexes of sort keys or vectors, privileges
-/// on built-in objects and parameters, and operators.
-pub(crate) const FIFTH_FORMAT: u32 = 5;
 /// Has rows with [`large`] values. The first writer of one records it, without DDL.
-pub(crate) const SIXTH_FORMAT: u32 = 6;
-/// Has indexes that number their rows.
-pub(crate) const SEVENTH_FORMAT: u32 = 7;
+pub(crate) const LARGE_VALUES_FORMAT: u32 = 6;
+
 pub(crate) const CATALOG: u32 = 0;
 pub(crate) const NOTIFICATIONS: u32 = 1;
 pub(crate) const CATALOG_LOG: u32 = 2;
@@ -68,7 +60,7 @@ const COVERED_BYTES_MAX: usize = 2048;
 
 /// The kinds of catalog record, in key order.
 pub(crate) mod record {
-    /// The format version. All DDL locks its key.
+    /// The number of a format that the database uses. All DDL locks the first format's key.
     pub(crate) const FORMAT: u8 = 0;
     pub(crate) const SCHEMA: u8 = 1;
     /// A relation. Its key is also the table lock. A schema is locked under this kind too.
@@ -91,6 +83,11 @@ pub(crate) fn catalog_key(kind: u8, oid: Oid) -> Bytes {
     [&CATALOG.to_be_bytes()[..], &[kind], &oid.to_be_bytes()]
         .concat()
         .into()
+}
+
+/// The key of the record that holds the number of a format.
+pub(crate) fn format_key(format: u32) -> Bytes {
+    catalog_key(record::FORMAT, format - FIRST_FORMAT)
 }
 
 /// The name of a relation or index, or with an empty `schema`, of a schema.

@@ -171,7 +171,6 @@ impl Session {
         let mut settings = Settings::new(&user, instance.limits.statement_timeout_ms, presets)?
             .with_startup_values(defaults, &options)?;
         settings.describe_locale(lock(&database.catalog).locale())?;
-        instance.storage.check_feature_level().await?;
         let transaction = database.store.begin(Isolation::ReadCommitted);
         transaction.rollback().await;
         let scope = Scope::of_new_session(

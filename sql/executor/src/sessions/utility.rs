@@ -252,7 +252,6 @@ impl Session {
             FEATURE_NOT_SUPPORTED,
             "current database cannot be renamed"
         );
-        context.require_level_6("renaming a database")?;
         let session = context.session();
         session
             .instance

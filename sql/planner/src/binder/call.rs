@@ -230,9 +230,6 @@ impl Binder<'_> {
     pub(super) fn call(&mut self, name: &str, args: Vec<Expr>) -> Result<Expr> {
         let function = resolve_function(name, &types_of(&args))?;
         self.check_allowed(function.kind)?;
-        if self.notes.is_some() && name == "current_time" {
-            self.catalog.check_storable(&function)?;
-        }
         self.apply(function, args)
     }
 

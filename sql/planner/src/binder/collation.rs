@@ -287,11 +287,7 @@ impl Binder<'_> {
             return Ok(value);
         }
         let value = self.resolve_unknown(value)?;
-        let marked = call_with(MARKER, unmarked(&value).clone(), collation)?;
-        if let (ExprKind::Call(function), Some(_)) = (&marked.kind, &self.notes) {
-            self.catalog.check_storable(function)?;
-        }
-        Ok(marked)
+        call_with(MARKER, unmarked(&value).clone(), collation)
     }
 
     /// Gives a value the collation of the domain to which it is cast, if that has one.

@@ -132,17 +132,6 @@ pub trait Catalog {
         Default::default()
     }
 
-    /// Fails if some node of the cluster could not bind a stored definition that calls this
-    /// built-in function.
-    fn check_storable(&self, _function: &sql_types::Function) -> Result<()> {
-        Ok(())
-    }
-
-    /// The same for syntax that release 0.2.0 lacks.
-    fn check_storable_syntax(&self, _feature: &str) -> Result<()> {
-        Ok(())
-    }
-
     /// Fails unless the user may make this call, if it is one of a built-in function.
     fn check_callable(&self, _function: &sql_types::Function, _args: &[Expr]) -> Result<()> {
         Ok(())

@@ -147,9 +147,6 @@ impl Binder<'_> {
 
     fn operator(&mut self, symbol: &str, args: Vec<Expr>) -> Result<Expr> {
         let function = self.resolve_operator(symbol, &types_of(&args))?;
-        if self.notes.is_some() {
-            self.catalog.check_storable(&function)?;
-        }
         let objects = self.catalog.objects();
         let extension = match function.extension() {
             Some(name) => objects.extension(name),

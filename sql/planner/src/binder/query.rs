@@ -203,10 +203,6 @@ impl Binder<'_> {
         }
         // Rows without columns are all equal, as they are with one constant column.
         if left.items.is_empty() {
-            if self.notes.is_some() {
-                self.catalog
-                    .check_storable_syntax("a set operation without columns")?;
-            }
             let padded = |Selection { plan, .. }| Selection {
                 plan,
                 items: vec![Item::new(String::new(), Expr::literal(true, Type::Bool))],

@@ -198,9 +198,6 @@ impl<'a> Binder<'a> {
                 (position, element)
             }
             Ok(Resolution::Builtin(function)) if !is_procedure => {
-                if self.notes.is_some() {
-                    self.catalog.check_storable(&function)?;
-                }
                 self.check_callable(&function, &args)?;
                 let extension = function
                     .extension()

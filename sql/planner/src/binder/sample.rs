@@ -21,9 +21,6 @@ impl Binder<'_> {
         let key = stored
             .and_then(|own| own.key)
             .ok_or_else(|| Error::unsupported("TABLESAMPLE of a relation that is not stored"))?;
-        if self.notes.is_some() {
-            self.catalog.check_storable_syntax("TABLESAMPLE")?;
-        }
 
         let method = sample.method.name();
         let counts_rows = method == "system_rows"

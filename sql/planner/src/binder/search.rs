@@ -49,11 +49,6 @@ impl Binder<'_> {
             return Ok(None);
         }
         let oid = find_search_object(self.catalog, &Names(parse_qualified_name(text)?), ty)?;
-        let is_new = BuiltinConfiguration::from_oid(oid).is_some_and(|own| own.needs_level_6());
-        if is_new && self.notes.is_some() {
-            self.catalog
-                .check_storable_syntax(&format!("the text search configuration {text}"))?;
-        }
         Ok(Some(oid))
     }
 }

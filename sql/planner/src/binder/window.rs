@@ -88,9 +88,6 @@ impl Binder<'_> {
         count: Expr,
         offset: Option<Expr>,
     ) -> Result<Plan> {
-        if self.notes.is_some() {
-            self.catalog.check_storable_syntax("WITH TIES")?;
-        }
         let window = WindowCall {
             call: AggregateCall {
                 function: resolve_function("rank", &[])?,

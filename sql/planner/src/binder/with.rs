@@ -322,9 +322,6 @@ impl Binder<'_> {
         position: usize,
         mut step: Selection,
     ) -> Result<Selection> {
-        if self.notes.is_some() {
-            self.catalog.check_storable_syntax("SEARCH or CYCLE")?;
-        }
         let declared = self.ctes[position].items.clone();
         let previous = match &self.ctes[position].source {
             CteSource::WorkTable(_, carried) => carried.values.clone(),

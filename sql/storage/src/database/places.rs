@@ -11,8 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 impl Database {
-    /// Adds a store, whatever becomes of the caller's transaction. That must change the catalog. It
-    /// needs feature level 4.
+    /// Adds a store, whatever becomes of the caller's transaction. That must change the catalog.
     pub async fn add_place(&self, place: Place) -> Result<()> {
         if self.places().await?.contains(&place) {
             Ok(())
@@ -98,9 +97,6 @@ impl Database {
 
     /// All stores but the home store.
     pub(crate) async fn places(&self) -> Result<Vec<Place>> {
-        if !self.is_level_4() {
-            return Ok(Vec::new());
-        }
         let listed = self
             .call(
                 Place::HOME,

@@ -125,7 +125,7 @@ impl Database {
         places: &[Place],
         outcome: Outcome,
     ) {
-        if outcome == Outcome::Aborted || !self.is_level_6() {
+        if outcome == Outcome::Aborted {
             return self.finish_durably(id, primary, places, outcome).await;
         }
         let args = outcome.to_args().arg("NOSYNC");

@@ -63,7 +63,7 @@ struct Ledgers(BTreeMap<(Place, Place), Counts>);
 impl Database {
     /// The splits that this process has found. The result is the same allocation until they change.
     pub async fn known_splits(&self) -> Option<Arc<[Split]>> {
-        if !self.is_distributed() || !self.is_level_6() {
+        if !self.is_distributed() {
             return None;
         }
         let monitor = &self.0.splits;

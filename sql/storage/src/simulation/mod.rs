@@ -69,13 +69,7 @@ fn open(client: u64) -> Database {
         secret: String::new(),
         is_replica_set: true,
     });
-    Database::open(
-        &config,
-        DATABASE,
-        client,
-        &Arc::new(crate::control::LATEST_LEVEL.into()),
-        &Handle::current(),
-    )
+    Database::open(&config, DATABASE, client, &Handle::current())
 }
 
 fn simulate<T>(

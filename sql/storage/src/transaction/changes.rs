@@ -34,8 +34,7 @@ impl RangeVersion {
 
 impl Transaction {
     /// The version of one table's range in the snapshot and, if they are known, the keys in which
-    /// it may differ from `other`. It counts as a read of the whole range, and needs feature
-    /// level 4.
+    /// it may differ from `other`. It counts as a read of the whole range.
     pub async fn changed_keys(
         &self,
         range: &KeyRange,

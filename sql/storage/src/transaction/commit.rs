@@ -125,7 +125,7 @@ impl Transaction {
     }
 
     async fn commit_without_writes(&self) -> Result<()> {
-        if self.detects_pivots() {
+        if self.is_serializable() {
             Box::pin(self.validate_read_only()).await?;
         }
         // Sequence values were returned before they were durable.
@@ -211,8 +211,7 @@ impl Transaction {
         });
         let mut staged = try_join_all(staging).await?;
 
-        // The level is read once, because all stores must count the commit or none.
-        if staged.len() > 1 && database.is_level_6() {
+        if staged.len() > 1 {
             for part in &mut staged {
                 part.count_in_ledger();
             }

@@ -87,7 +87,7 @@ impl Transaction {
         wait: LockWait,
     ) -> Result<Vec<Locked>> {
         let replies = self
-            .request_locks(keys, &|_| (mode, Policy::Key(wait)))
+            .request_locks(keys, &|_| Policy::Key(mode, wait))
             .await?;
         let locked = self.with_own_writes(keys, replies);
         self.state().writes.check_readable()?;
@@ -116,8 +116,7 @@ impl Transaction {
     /// each other.
     pub async fn lock_each(&self, locks: BTreeMap<Bytes, LockMode>) -> Result<()> {
         let (keys, modes): (Vec<_>, Vec<_>) = locks.into_iter().unzip();
-        let policy = Policy::Key(LockWait::Block);
-        self.request_locks(&keys, &|index| (modes[index], policy))
+        self.request_locks(&keys, &|index| Policy::Key(modes[index], LockWait::Block))
             .await?;
         Ok(())
     }

@@ -53,7 +53,7 @@ impl Transaction {
 
     pub(super) fn can_run_programs(&self, state: &State) -> bool {
         // A reader's locks would belong to the wrong transaction.
-        !state.avoids_programs && !state.is_reader && self.0.database.is_level_6()
+        !state.avoids_programs && !state.is_reader
     }
 
     /// Runs `steps` at the snapshot, after the check of the catalog and the pending guards.

@@ -157,7 +157,6 @@ impl WriteBuffer {
                 dropped: Vec::new(),
                 operations: &[Operation::ChangeCatalog],
                 operations_max: parts::OPERATIONS_MAX,
-                packs: true,
             };
             let first = parts.encode_next()?;
             if parts.encode_next()?.is_some() {
@@ -172,7 +171,7 @@ impl WriteBuffer {
     }
 
     /// No key is written twice, because the engine applies the last part first.
-    pub(crate) fn parts(&mut self, packs: bool) -> Result<Parts<'_>> {
+    pub(crate) fn parts(&mut self) -> Result<Parts<'_>> {
         self.check_readable()?;
         self.publish_for_commit();
         for change in &self.schema_changes {
@@ -195,7 +194,6 @@ impl WriteBuffer {
             dropped: self.dropped().collect(),
             operations: &self.schema_changes,
             operations_max: parts::operations_per_part(loaded_count, self.published.len_max()),
-            packs,
         })
     }
 

@@ -1,5 +1,4 @@
-//! The system information functions that release 0.2.0 lacks, and those that statements are
-//! rewritten to call.
+//! Functions for administration, and those that statements are rewritten to call.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 

@@ -349,19 +349,17 @@ pub(super) fn register(r: &mut Registry) {
         "bit_xor(T) T for int2 int4 int8",
         reduce(|c| Ok((c.int(0)? ^ c.int(1)?).into()), first),
     );
-    r.level_6(|r| {
-        r.add(
-            "bit_and bit_or bit_xor(bit) bit",
-            reduce(super::bits::combine, first),
-        );
-        r.add(
-            "sum(money) money",
-            reduce(
-                |c| crate::money::checked(c.int(0)?.checked_add(c.int(1)?)),
-                first,
-            ),
-        );
-    });
+    r.add(
+        "bit_and bit_or bit_xor(bit) bit",
+        reduce(super::bits::combine, first),
+    );
+    r.add(
+        "sum(money) money",
+        reduce(
+            |c| crate::money::checked(c.int(0)?.checked_add(c.int(1)?)),
+            first,
+        ),
+    );
     r.add(
         "variance var_samp var_pop stddev stddev_samp stddev_pop(T) numeric for int2 int4 int8 \
          numeric",

@@ -16,34 +16,31 @@ use crate::{Datum, Interval, Result, TimeZone, Type, cast};
 pub(super) fn register(r: &mut Registry) {
     register_operators(r);
     register_constructors(r);
-    r.level_6(|r| {
-        r.scalar(
-            "overlaps(T, T, T, T) bool nullable for time timetz timestamp timestamptz;
-            overlaps(T, interval, T, interval) bool nullable for time timestamp;
-            overlaps(T, T, T, interval) bool nullable for time timestamp;
-            overlaps(T, interval, T, T) bool nullable for time timestamp;
-            overlaps(T, interval, T, interval) bool nullable stable for timestamptz;
-            overlaps(T, T, T, interval) bool nullable stable for timestamptz;
-            overlaps(T, interval, T, T) bool nullable stable for timestamptz",
-            overlaps,
-        );
-        r.scalar(
-            "timestamp(date, time) timestamp; timestamptz(date, time) timestamptz stable",
-            |c| {
-                let local = shift(c, 0, Interval::from_micros(c.micros(1)?))?;
-                cast(local, Type::Timestamp, c.ret(), c.env)
-            },
-        );
-        r.scalar("timeofday() text volatile", |c| {
-            let template = "Dy Mon DD HH24:MI:SS.US YYYY TZ";
-            crate::template::format_timestamp(now(), Some(c.env.time_zone()), template)
-                .map(Datum::from)
-        });
-        r.scalar(
-            "pg_sleep_for(interval) void volatile; pg_sleep_until(timestamptz) void volatile",
-            |c| c.env.call(c.function.name, c.args),
-        );
+    r.scalar(
+        "overlaps(T, T, T, T) bool nullable for time timetz timestamp timestamptz;
+        overlaps(T, interval, T, interval) bool nullable for time timestamp;
+        overlaps(T, T, T, interval) bool nullable for time timestamp;
+        overlaps(T, interval, T, T) bool nullable for time timestamp;
+        overlaps(T, interval, T, interval) bool nullable stable for timestamptz;
+        overlaps(T, T, T, interval) bool nullable stable for timestamptz;
+        overlaps(T, interval, T, T) bool nullable stable for timestamptz",
+        overlaps,
+    );
+    r.scalar(
+        "timestamp(date, time) timestamp; timestamptz(date, time) timestamptz stable",
+        |c| {
+            let local = shift(c, 0, Interval::from_micros(c.micros(1)?))?;
+            cast(local, Type::Timestamp, c.ret(), c.env)
+        },
+    );
+    r.scalar("timeofday() text volatile", |c| {
+        let template = "Dy Mon DD HH24:MI:SS.US YYYY TZ";
+        crate::template::format_timestamp(now(), Some(c.env.time_zone()), template).map(Datum::from)
     });
+    r.scalar(
+        "pg_sleep_for(interval) void volatile; pg_sleep_until(timestamptz) void volatile",
+        |c| c.env.call(c.function.name, c.args),
+    );
     r.scalar(
         "now current_timestamp transaction_timestamp() timestamptz stable; current_date() date \
          stable; localtimestamp() timestamp stable; localtime() time stable; \

@@ -89,26 +89,24 @@ pub(super) fn register(r: &mut Registry) {
         |c| c.cast(0, c.ret()),
     );
     register_constructors(r);
-    r.level_6(|r| {
-        r.scalar("%%(hstore) _text in:hstore", |c| {
-            keys_and_values(c).map(Datum::from)
-        });
-        r.scalar("%# hstore_to_matrix(hstore) _text in:hstore", |c| {
-            let items = keys_and_values(c)?;
-            let dimensions = [items.len() / 2, 2].map(|length| Dimension { lower: 1, length });
-            crate::array::build(items, &dimensions)
-        });
-        r.scalar(
-            "hstore_to_json_loose(hstore) json in:hstore; hstore_to_jsonb_loose(hstore) jsonb \
-             in:hstore",
-            to_loose_json,
-        );
-        r.scalar(
-            "#= populate_record(anyelement, hstore) anyelement nullable in:hstore",
-            populate,
-        );
-        r.scalar("hstore_assign(hstore, text, text) hstore nullable", assign);
+    r.scalar("%%(hstore) _text in:hstore", |c| {
+        keys_and_values(c).map(Datum::from)
     });
+    r.scalar("%# hstore_to_matrix(hstore) _text in:hstore", |c| {
+        let items = keys_and_values(c)?;
+        let dimensions = [items.len() / 2, 2].map(|length| Dimension { lower: 1, length });
+        crate::array::build(items, &dimensions)
+    });
+    r.scalar(
+        "hstore_to_json_loose(hstore) json in:hstore; hstore_to_jsonb_loose(hstore) jsonb \
+         in:hstore",
+        to_loose_json,
+    );
+    r.scalar(
+        "#= populate_record(anyelement, hstore) anyelement nullable in:hstore",
+        populate,
+    );
+    r.scalar("hstore_assign(hstore, text, text) hstore nullable", assign);
 }
 
 /// `store[key] = value`, in which a NULL store counts as empty.

@@ -16,28 +16,26 @@ pub(super) fn register(r: &mut Registry) {
          json stable; array_to_json(anyarray) json stable",
         |c| document(c, &value(c, 0)),
     );
-    r.level_6(|r| {
-        r.scalar(
-            "row_to_json(record, bool) json stable; array_to_json(anyarray, bool) json stable",
-            |c| {
-                let text = value(c, 0);
-                Ok(if c.bool(1)? {
-                    with_line_breaks(&text)?
-                } else {
-                    text
-                }
-                .into())
-            },
-        );
-        r.scalar("json_strip_nulls(json) json", |c| {
-            let keep = |text: &str| Ok(text.to_owned());
-            Ok(compacted(c.text(0)?, true, &keep, 0)?.into())
-        });
-        r.scalar(
-            "jsonb_set_lax(jsonb, _text, jsonb, bool?, text?) jsonb nullable",
-            set_lax,
-        );
+    r.scalar(
+        "row_to_json(record, bool) json stable; array_to_json(anyarray, bool) json stable",
+        |c| {
+            let text = value(c, 0);
+            Ok(if c.bool(1)? {
+                with_line_breaks(&text)?
+            } else {
+                text
+            }
+            .into())
+        },
+    );
+    r.scalar("json_strip_nulls(json) json", |c| {
+        let keep = |text: &str| Ok(text.to_owned());
+        Ok(compacted(c.text(0)?, true, &keep, 0)?.into())
     });
+    r.scalar(
+        "jsonb_set_lax(jsonb, _text, jsonb, bool?, text?) jsonb nullable",
+        set_lax,
+    );
     r.scalar(
         "json_build_array(any?...) json nullable stable; jsonb_build_array(any?...) jsonb nullable \
          stable",
@@ -108,13 +106,11 @@ pub(super) fn register(r: &mut Registry) {
     r.scalar("#-(jsonb, _text) jsonb", |c| {
         edited(c, c.array(1)?, Edit::Remove)
     });
-    r.level_6(|r| {
-        r.scalar("jsonb_delete(jsonb, text) jsonb", |c| {
-            remove_keys(c.jsonb(0)?.clone(), &c.args[1..])
-        });
-        r.scalar("jsonb_delete_path(jsonb, _text) jsonb", |c| {
-            edited(c, c.array(1)?, Edit::Remove)
-        });
+    r.scalar("jsonb_delete(jsonb, text) jsonb", |c| {
+        remove_keys(c.jsonb(0)?.clone(), &c.args[1..])
+    });
+    r.scalar("jsonb_delete_path(jsonb, _text) jsonb", |c| {
+        edited(c, c.array(1)?, Edit::Remove)
     });
     r.scalar("jsonb_set(jsonb, _text, jsonb, bool?) jsonb", |c| {
         edited(

@@ -46,19 +46,17 @@ pub(super) fn register(r: &mut Registry) {
     r.scalar("?&(jsonb, _text) bool", |c| {
         Ok(has_keys(c.jsonb(0)?, c.array(1)?).all(|found| found).into())
     });
-    r.level_6(|r| {
-        r.scalar("jsonb_exists_any(jsonb, _text) bool", |c| {
-            Ok(has_keys(c.jsonb(0)?, c.array(1)?).any(|found| found).into())
-        });
-        r.scalar("jsonb_exists_all(jsonb, _text) bool", |c| {
-            Ok(has_keys(c.jsonb(0)?, c.array(1)?).all(|found| found).into())
-        });
-        r.scalar("jsonb_contains(jsonb, jsonb) bool", |c| {
-            document_contains(c, 0, 1)
-        });
-        r.scalar("jsonb_contained(jsonb, jsonb) bool", |c| {
-            document_contains(c, 1, 0)
-        });
+    r.scalar("jsonb_exists_any(jsonb, _text) bool", |c| {
+        Ok(has_keys(c.jsonb(0)?, c.array(1)?).any(|found| found).into())
+    });
+    r.scalar("jsonb_exists_all(jsonb, _text) bool", |c| {
+        Ok(has_keys(c.jsonb(0)?, c.array(1)?).all(|found| found).into())
+    });
+    r.scalar("jsonb_contains(jsonb, jsonb) bool", |c| {
+        document_contains(c, 0, 1)
+    });
+    r.scalar("jsonb_contained(jsonb, jsonb) bool", |c| {
+        document_contains(c, 1, 0)
     });
     r.scalar("json_typeof(json) text; jsonb_typeof(jsonb) text", |c| {
         Ok(root(c)?.kind().into())

@@ -25,16 +25,14 @@ pub(super) fn register(r: &mut Registry) {
         rows,
     );
     // PostgreSQL ignores the last argument.
-    r.level_6(|r| {
-        r.scalar(
-            "json_populate_record(anyelement, json, bool) anyelement nullable stable",
-            |c| input(c)?.map_or(Ok(base(c).clone()), |text| row(c, &text)),
-        );
-        r.set(
-            "json_populate_recordset(anyelement, json, bool) anyelement nullable stable",
-            rows,
-        );
-    });
+    r.scalar(
+        "json_populate_record(anyelement, json, bool) anyelement nullable stable",
+        |c| input(c)?.map_or(Ok(base(c).clone()), |text| row(c, &text)),
+    );
+    r.set(
+        "json_populate_recordset(anyelement, json, bool) anyelement nullable stable",
+        rows,
+    );
 }
 
 fn input(c: &Call) -> Result<Option<String>> {

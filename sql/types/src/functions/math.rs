@@ -315,7 +315,7 @@ fn register_numerics(r: &mut Registry) {
         "width_bucket(float8, float8, float8, int4) int4",
         width_bucket,
     );
-    r.level_6(special::register);
+    special::register(r);
     r.set("generate_series(numeric, numeric, numeric?) numeric", |c| {
         let step = if c.args.len() > 2 {
             c.numeric(2)?.clone()

@@ -206,20 +206,6 @@ impl Function {
         self.overload.extension
     }
 
-    /// Whether release 0.2.0 lacks this built-in function.
-    pub fn needs_level_6(&self) -> bool {
-        let has_new_type = self
-            .args
-            .iter()
-            .chain([&self.ret])
-            .any(|ty| ty.needs_level_6());
-        match self.name {
-            "pg_accept_split_transactions" => true,
-            "min" | "max" if self.ret == Type::Bytea => true,
-            _ => self.overload.needs_level_6 || has_new_type,
-        }
-    }
-
     /// Whether this call of a set-returning routine computes each row only when it is read.
     pub fn is_lazy(&self) -> bool {
         self.is_lazy

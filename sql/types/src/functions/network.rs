@@ -106,10 +106,8 @@ pub(super) fn register(r: &mut Registry) {
         .into())
     });
     r.scalar("+ -(inet, int8) inet", |c| advance(c, 0, 1));
-    r.level_6(|r| {
-        r.scalar("+(int8, inet) inet", |c| advance(c, 1, 0));
-        r.scalar("abbrev(cidr) text", |c| Ok(abbreviated(arg(c, 0)?).into()));
-    });
+    r.scalar("+(int8, inet) inet", |c| advance(c, 1, 0));
+    r.scalar("abbrev(cidr) text", |c| Ok(abbreviated(arg(c, 0)?).into()));
     r.scalar("-(inet, inet) int8", |c| {
         let (a, b) = pair(c)?;
         in_range(

@@ -83,22 +83,20 @@ pub(super) fn register(r: &mut Registry) {
     r.set("regexp_split_to_table(text, text, text?) text", |c| {
         split(c).map(super::array::unnest)
     });
-    r.level_6(register_positional);
-    r.level_6(|r| {
-        r.scalar("~~ !~~(bytea, bytea) bool", |c| {
-            outcome(c, like(c, &widened(c.bytes(0)?), &widened(c.bytes(1)?))?)
-        });
-        r.scalar("like_escape(bytea, bytea) bytea", |c| {
-            let escape = escape_character(&widened(c.bytes(1)?))?;
-            let pattern = like_escape(&widened(c.bytes(0)?), escape);
-            Ok(Datum::Bytea(
-                pattern.chars().map(|next| next as u8).collect(),
-            ))
-        });
-        r.scalar("substring(text, text, text) text", |c| {
-            let pattern = similar_to_regex(c.text(1)?, escape_character(c.text(2)?)?)?;
-            substring(c, &pattern)
-        });
+    register_positional(r);
+    r.scalar("~~ !~~(bytea, bytea) bool", |c| {
+        outcome(c, like(c, &widened(c.bytes(0)?), &widened(c.bytes(1)?))?)
+    });
+    r.scalar("like_escape(bytea, bytea) bytea", |c| {
+        let escape = escape_character(&widened(c.bytes(1)?))?;
+        let pattern = like_escape(&widened(c.bytes(0)?), escape);
+        Ok(Datum::Bytea(
+            pattern.chars().map(|next| next as u8).collect(),
+        ))
+    });
+    r.scalar("substring(text, text, text) text", |c| {
+        let pattern = similar_to_regex(c.text(1)?, escape_character(c.text(2)?)?)?;
+        substring(c, &pattern)
     });
 }
 

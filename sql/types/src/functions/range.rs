@@ -17,12 +17,10 @@ const CONSTRUCTORS: &str =
 pub(super) fn register(r: &mut Registry) {
     r.scalar(CONSTRUCTORS, construct);
     // That of a user-defined type. The binder supplies the result type.
-    r.level_6(|r| {
-        r.scalar(
-            "range_construct(any, any, text?) unknown nullable",
-            construct,
-        )
-    });
+    r.scalar(
+        "range_construct(any, any, text?) unknown nullable",
+        construct,
+    );
     r.scalar(
         "lower upper(anyrange) anyelement; lower_inc upper_inc lower_inf upper_inf \
          isempty(anyrange) bool",

@@ -82,8 +82,6 @@ pub(super) struct Overload {
     pub(super) ordered: bool,
     pub(super) volatility: Volatility,
     pub(super) extension: Option<&'static str>,
-    /// Release 0.2.0 lacks it.
-    pub(super) needs_level_6: bool,
     pub(super) body: Body,
 }
 
@@ -158,7 +156,6 @@ pub(super) static ROUTINES: LazyLock<[Overload; 3]> = LazyLock::new(|| {
 #[derive(Default)]
 pub(super) struct Registry {
     by_name: HashMap<&'static str, Vec<Overload>>,
-    is_adding_level_6: bool,
 }
 
 pub(super) static REGISTRY: LazyLock<Registry> = LazyLock::new(|| {
@@ -186,35 +183,25 @@ pub(super) static REGISTRY: LazyLock<Registry> = LazyLock::new(|| {
     super::string::register(&mut registry);
     super::system::register(&mut registry);
     super::template::register(&mut registry);
-    registry.level_6(|r| {
-        super::administration::register(r);
-        super::citext::register(r);
-        super::ctid::register(r);
-        super::binary_string::register(r);
-        super::fuzzy::register(r);
-        super::jsonpath::register(r);
-        super::ltree::register(r);
-        super::mac::register(r);
-        super::money::register(r);
-        super::multirange::register(r);
-        super::operator_names::register(r);
-        super::resolve::register(r);
-        super::unicode::register(r);
-        super::vector::register(r);
-        super::zoned_time::register(r);
-    });
+    super::administration::register(&mut registry);
+    super::citext::register(&mut registry);
+    super::ctid::register(&mut registry);
+    super::binary_string::register(&mut registry);
+    super::fuzzy::register(&mut registry);
+    super::jsonpath::register(&mut registry);
+    super::ltree::register(&mut registry);
+    super::mac::register(&mut registry);
+    super::money::register(&mut registry);
+    super::multirange::register(&mut registry);
+    super::operator_names::register(&mut registry);
+    super::resolve::register(&mut registry);
+    super::unicode::register(&mut registry);
+    super::vector::register(&mut registry);
+    super::zoned_time::register(&mut registry);
     registry
 });
 
 impl Registry {
-    /// Registers functions that release 0.2.0 lacks. A stored definition can call them only once
-    /// every node is upgraded.
-    pub(super) fn level_6(&mut self, register: fn(&mut Self)) {
-        let outer = std::mem::replace(&mut self.is_adding_level_6, true);
-        register(self);
-        self.is_adding_level_6 = outer;
-    }
-
     pub(super) fn overloads(&self, name: &str) -> &[Overload] {
         self.by_name.get(name).map_or(&[], Vec::as_slice)
     }
@@ -246,10 +233,9 @@ impl Registry {
 
     pub(super) fn add_named(&mut self, name: &'static str, signature: &'static str, body: Body) {
         let (signature, types) = signature.split_once(" for ").unwrap_or((signature, "T"));
-        let overloads = types.split_whitespace().map(|variable| Overload {
-            needs_level_6: self.is_adding_level_6,
-            ..parse(name, signature, variable, body)
-        });
+        let overloads = types
+            .split_whitespace()
+            .map(|variable| parse(name, signature, variable, body));
         self.by_name.entry(name).or_default().extend(overloads);
     }
 }
@@ -296,7 +282,6 @@ fn parse(name: &'static str, signature: &'static str, variable: &str, body: Body
         ordered: flags.contains("ordered"),
         extension: flags.split(' ').find_map(|flag| flag.strip_prefix("in:")),
         volatility: volatility.map_or(Volatility::Immutable, |(_, volatility)| volatility),
-        needs_level_6: false,
         body,
     }
 }

@@ -76,9 +76,9 @@ pub(super) fn register(r: &mut Registry) {
         },
     );
     register_vectors(r);
-    r.level_6(register_documents);
-    r.level_6(register_queries);
-    r.level_6(register_dictionaries);
+    register_documents(r);
+    register_queries(r);
+    register_dictionaries(r);
 }
 
 fn register_dictionaries(r: &mut Registry) {

@@ -13,10 +13,8 @@ const UNITS: [&str; 6] = ["bytes", "kB", "MB", "GB", "TB", "PB"];
 
 pub(super) fn register(r: &mut Registry) {
     r.scalar("pg_size_pretty(int8) text", |c| pretty(&c.int(0)?.into()));
-    r.level_6(|r| {
-        r.scalar("pg_size_pretty(numeric) text", |c| pretty(c.numeric(0)?));
-        r.scalar("pg_size_bytes(text) int8", bytes);
-    });
+    r.scalar("pg_size_pretty(numeric) text", |c| pretty(c.numeric(0)?));
+    r.scalar("pg_size_bytes(text) int8", bytes);
 }
 
 fn unit_bytes(power: usize) -> Numeric {

@@ -22,10 +22,8 @@ pub(super) fn register(r: &mut Registry) {
     register_inspection(r);
     register_editing(r);
     register_bytes(r);
-    r.level_6(|r| {
-        r.scalar("parse_ident(text, bool?) _text", super::format::parse_ident);
-        r.scalar("unistr(text) text", super::format::unistr);
-    });
+    r.scalar("parse_ident(text, bool?) _text", super::format::parse_ident);
+    r.scalar("unistr(text) text", super::format::unistr);
     r.scalar("||(text, text) text", |c| {
         Ok([c.text(0)?, c.text(1)?].concat().into())
     });
@@ -275,15 +273,13 @@ fn register_bytes(r: &mut Registry) {
         // This also refuses a zero byte.
         Ok(utf8(text.as_bytes())?.into())
     });
-    r.level_6(|r| {
-        r.scalar("convert(bytea, name, name) bytea", |c| {
-            let text = charset(c.text(1)?)?.decode(c.bytes(0)?)?;
-            Ok(charset(c.text(2)?)?.encode(&text)?[..].into())
-        });
-        r.scalar("length(bytea, name) int4", |c| {
-            let text = charset(c.text(1)?)?.decode(c.bytes(0)?)?;
-            Ok((text.chars().count() as i64).into())
-        });
+    r.scalar("convert(bytea, name, name) bytea", |c| {
+        let text = charset(c.text(1)?)?.decode(c.bytes(0)?)?;
+        Ok(charset(c.text(2)?)?.encode(&text)?[..].into())
+    });
+    r.scalar("length(bytea, name) int4", |c| {
+        let text = charset(c.text(1)?)?.decode(c.bytes(0)?)?;
+        Ok((text.chars().count() as i64).into())
     });
 }
 

@@ -33,20 +33,18 @@ pub(super) fn register(r: &mut Registry) {
         let typmod = parsed.precision.unwrap_or(NO_TYPMOD);
         Datum::Timestamp(instant).apply_typmod(Type::TimestampTz, typmod, true)
     });
-    r.level_6(|r| {
-        r.scalar("to_char(float4, text) text stable", number_to_text);
-        r.scalar("to_char(interval, text) text stable", |c| {
-            if c.text(1)?.is_empty() {
-                return Ok(Datum::Null);
-            }
-            Ok(format_interval(c.interval(0)?, c.text(1)?)?.into())
-        });
-        r.scalar("to_number(text, text) numeric stable", |c| {
-            if c.text(1)?.is_empty() {
-                return Ok(Datum::Null);
-            }
-            Ok(parse_number(c.text(0)?, c.text(1)?)?.into())
-        });
+    r.scalar("to_char(float4, text) text stable", number_to_text);
+    r.scalar("to_char(interval, text) text stable", |c| {
+        if c.text(1)?.is_empty() {
+            return Ok(Datum::Null);
+        }
+        Ok(format_interval(c.interval(0)?, c.text(1)?)?.into())
+    });
+    r.scalar("to_number(text, text) numeric stable", |c| {
+        if c.text(1)?.is_empty() {
+            return Ok(Datum::Null);
+        }
+        Ok(parse_number(c.text(0)?, c.text(1)?)?.into())
     });
 }
 

@@ -80,11 +80,6 @@ impl BuiltinConfiguration {
         Language::find(name)?;
         Ok(BUILTIN.iter().find(|own| own.name == name))
     }
-
-    /// Whether release 0.2.0 lacks it.
-    pub fn needs_level_6(&self) -> bool {
-        self.oid > FIRST_LANGUAGE_OID
-    }
 }
 
 /// A configuration in use.

@@ -259,7 +259,7 @@ impl Context {
             .filter(|sample| sample.is_current(table, table_rows))
             .filter(|sample| sample.rows_wanted >= rows_wanted)
             .cloned();
-        if sample.is_none() && table_rows > 0 && store.is_level_4() {
+        if sample.is_none() && table_rows > 0 {
             leave_io_thread().await;
             // The seed is fixed, so that equal data gives equal plans.
             let count = rows_wanted.min(table_rows as usize);

@@ -330,13 +330,11 @@ impl Editor {
         Ok(())
     }
 
-    /// The attribute has no effect, so a cluster that cannot store it yet leaves it out.
+    /// The attribute has no effect, but the system catalogs show it.
     pub(super) async fn set_unlogged(&mut self, oid: Oid, is_unlogged: bool) -> Result<()> {
-        if self.context.session().database.store.is_level_6() {
-            for oid in [vec![oid], self.owned_sequences(oid, None)].concat() {
-                self.update_options(oid, |options| options.is_unlogged = is_unlogged)
-                    .await?;
-            }
+        for oid in [vec![oid], self.owned_sequences(oid, None)].concat() {
+            self.update_options(oid, |options| options.is_unlogged = is_unlogged)
+                .await?;
         }
         Ok(())
     }
@@ -409,7 +407,7 @@ impl Editor {
                 .try_for_each(|index| self.require_unused_name(schema, &index.name))?;
         }
         self.save(new).await?;
-        // Their records also have the name of the sequence, for older releases.
+        // A record without bound definitions has the name of the sequence, so it is stored again.
         for (user, _) in self.sequence_users(&old) {
             self.update(user, |_| {}).await?;
         }

@@ -188,18 +188,12 @@ impl Editor {
             INVALID_OBJECT_DEFINITION,
             "{message}: their definitions differ"
         );
-        self.context.require_level_6("attaching this index")?;
         self.list_attachments(partition.oid).await?;
         if !self.is_free(parent, partition.oid, own.oid) {
             return refuse("It is attached to another index.".to_owned());
         }
         self.record_attachment(partition.oid, index.oid, own.oid)
             .await
-    }
-
-    /// Release 0.2.0 would ignore the list, and drop it when it rewrites the record.
-    pub(super) fn can_list_attachments(&self) -> bool {
-        self.context.session().database.store.is_level_6()
     }
 
     /// Must precede each new index or foreign key of a table, which would otherwise count as
@@ -212,12 +206,12 @@ impl Editor {
         Ok(())
     }
 
-    /// Gives a partition from before feature level 6 the list of what counts as attached.
+    /// Gives a partition from before format 4 the list of what counts as attached.
     async fn list_attachments(&mut self, oid: Oid) -> Result<()> {
         let Some(parent) = self.parent(oid) else {
             return Ok(());
         };
-        if self.options(oid).attachments.is_some() || !self.can_list_attachments() {
+        if self.options(oid).attachments.is_some() {
             return Ok(());
         }
         let catalog = self.catalog();

@@ -83,8 +83,7 @@ impl Editor {
         })
     }
 
-    /// The declared collation, or else that of a domain. Release 0.2.0 accepted `C` without
-    /// recording it, and so does a cluster that may have such a node.
+    /// The declared collation, or else that of a domain.
     pub(super) fn column_collation(
         &self,
         ty: Type,
@@ -99,9 +98,7 @@ impl Editor {
             .objects()
             .get(ty.oid())
             .and_then(|object| object.domain());
-        let collation = declared.or(domain.and_then(|table| table.columns[0].collation));
-        let is_level_6 = self.context.session().database.store.is_level_6();
-        Ok(collation.filter(|collation| is_level_6 || !collation.is_bytewise()))
+        Ok(declared.or(domain.and_then(|table| table.columns[0].collation)))
     }
 
     pub(super) fn default_text(
@@ -207,16 +204,12 @@ impl Editor {
             Some(expr) => self.context.value(&expr, &[]).await?,
             None => Datum::Null,
         };
-        let session = self.context.session();
-        Box::pin(session.instance.storage.check_feature_level()).await?;
-        let is_storable =
-            session.database.store.is_level_4() && value.memory_size() <= MISSING_VALUE_BYTES_MAX;
-        Ok(if value.is_null() {
+        let is_storable = if value.is_null() {
             !column.not_null
         } else {
-            is_storable
-        }
-        .then_some(value))
+            value.memory_size() <= MISSING_VALUE_BYTES_MAX
+        };
+        Ok(is_storable.then_some(value))
     }
 
     pub(super) async fn alter_column(
@@ -429,7 +422,6 @@ impl Editor {
         );
         for (child, constraint, key) in affected {
             require_comparable(
-                &self.context,
                 child,
                 &constraint.columns,
                 catalog.require(key.table)?,

@@ -141,7 +141,7 @@ impl Editor {
             included: column_positions(&table, &key.included)?,
             nulls_not_distinct: key.nulls_not_distinct,
             deferral,
-            parameters: self.recorded(&key.parameters).await?,
+            parameters: key.parameters.clone(),
             ..IndexOptions::default()
         };
         let given_name = name;
@@ -491,7 +491,7 @@ impl Editor {
             INVALID_FOREIGN_KEY,
             "number of referencing and referenced columns for foreign key disagree"
         );
-        require_comparable(&self.context, table, own_columns, &parent, &columns)?;
+        require_comparable(table, own_columns, &parent, &columns)?;
         let assigns = matches!(
             on_delete,
             ReferentialAction::SetNull | ReferentialAction::SetDefault
@@ -533,7 +533,6 @@ pub(super) fn require_unused_constraint_name(table: &Table, name: &str) -> Resul
 /// A foreign key looks up values without conversion, so both sides must have the same
 /// representation.
 pub(super) fn require_comparable(
-    context: &crate::evaluation::Context,
     child: &Table,
     columns: &[usize],
     parent: &Table,
@@ -551,9 +550,7 @@ pub(super) fn require_comparable(
         )
     }) {
         let is_text = |ty| matches!(family(ty), Type::Text | Type::Bpchar);
-        if family(from) != family(to) && is_text(from) && is_text(to) {
-            context.require_level_6(&format!("a foreign key from {from} to {to}"))?;
-        } else if family(from) != family(to) {
+        if family(from) != family(to) && !(is_text(from) && is_text(to)) {
             ensure!(
                 can_cast(from, to, CastContext::Implicit),
                 DATATYPE_MISMATCH,

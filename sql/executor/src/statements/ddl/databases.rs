@@ -64,8 +64,6 @@ impl Editor {
             INSUFFICIENT_PRIVILEGE,
             "permission denied to change owner of database"
         );
-        self.use_fourth_format("changing the owner of a database")
-            .await?;
         let oid = self.saved_database_object().await?;
         self.set_owner(oid, owner).await?;
         // In PostgreSQL this schema belongs to the owner of the database.
@@ -186,13 +184,6 @@ impl Editor {
             INSUFFICIENT_PRIVILEGE,
             "permission denied: only a superuser can limit the logins of a role"
         );
-        context
-            .session()
-            .instance
-            .storage
-            .check_feature_level()
-            .await?;
-        context.require_level_6("a limit on the logins of a role")?;
         ensure!(
             known.is_some() || all.len() < DEFAULTS_MAX,
             PROGRAM_LIMIT_EXCEEDED,
@@ -211,13 +202,6 @@ impl Editor {
         assignment: &ast::VariableSetStmt,
     ) -> Result<()> {
         let context = &self.context;
-        context
-            .session()
-            .instance
-            .storage
-            .check_feature_level()
-            .await?;
-        context.require_level_6("a setting of a database or role")?;
         let all = context.stored_defaults().await?;
         let known = all
             .iter()

@@ -23,6 +23,13 @@ use crate::syntax::{IndexDefinition, IndexShape, KeyDefinition, ObjectKind};
 
 const INDEX_KEYS_MAX: usize = 32;
 
+/// Whether to store the declared order, because ascending entries would yield it in neither
+/// direction.
+fn needs_directions(keys: &[IndexKey]) -> bool {
+    keys.iter()
+        .any(|key| key.descending != keys[0].descending || key.nulls_first != key.descending)
+}
+
 impl Editor {
     pub(super) async fn create_index(&mut self, definition: &IndexDefinition) -> Result<()> {
         let (table, _) = self.owned(
@@ -48,9 +55,7 @@ impl Editor {
         {
             return Ok(());
         }
-        let is_invalid = definition.is_concurrent
-            && concurrent::supports_concurrent_build(&table)
-            && self.has_second_format().await?;
+        let is_invalid = definition.is_concurrent && concurrent::supports_concurrent_build(&table);
         let options = IndexOptions {
             nulls_not_distinct: definition.nulls_not_distinct,
             is_invalid,
@@ -104,8 +109,8 @@ impl Editor {
         let options = IndexOptions {
             method: Some(shape.method.clone()).filter(|method| method != "btree"),
             included: column_positions(table, &shape.included)?,
-            is_directed: self.needs_directions(&keys).await?,
-            parameters: self.recorded(&shape.parameters).await?,
+            is_directed: needs_directions(&keys),
+            parameters: shape.parameters.clone(),
             declared_collations: self.declared_collations(table, shape, &keys)?,
             ..IndexOptions::default()
         };
@@ -119,25 +124,8 @@ impl Editor {
         ))
     }
 
-    /// Whether every node can read the second storage format.
-    async fn has_second_format(&self) -> Result<bool> {
-        let session = self.context.session();
-        Box::pin(session.instance.storage.check_feature_level())
-            .await
-            .map(|()| session.database.store.is_level_4())
-    }
-
-    /// Whether to store the declared order, because ascending entries would yield it in neither
-    /// direction.
-    async fn needs_directions(&self, keys: &[IndexKey]) -> Result<bool> {
-        let is_mixed = keys
-            .iter()
-            .any(|key| key.descending != keys[0].descending || key.nulls_first != key.descending);
-        Ok(is_mixed && self.has_second_format().await?)
-    }
-
     /// Decides how the entries of an index that is about to be built are stored.
-    async fn for_new_entries(
+    fn for_new_entries(
         &self,
         table: &Table,
         index: &Index,
@@ -147,25 +135,9 @@ impl Editor {
         let bound = BoundIndex::new(&self.catalog(), table, index, options.clone())?;
         let has_many_terms = bound.classes.iter().any(|class| class.has_many_terms());
         Ok(IndexOptions {
-            numbers_rows: has_many_terms
-                && has_long_keys(table)
-                && self.try_seventh_format().await?,
+            numbers_rows: has_many_terms && has_long_keys(table),
             ..options
         })
-    }
-
-    /// Storage parameters have no effect, so they are left out where they cannot be stored.
-    pub(super) async fn recorded(
-        &self,
-        parameters: &[(String, String)],
-    ) -> Result<Vec<(String, String)>> {
-        Ok(
-            if !parameters.is_empty() && self.has_second_format().await? {
-                parameters.to_vec()
-            } else {
-                Vec::new()
-            },
-        )
     }
 
     async fn set_index_options(
@@ -234,7 +206,7 @@ impl Editor {
         let oid = table.oid;
         let added = index.oid;
         let is_exclusion = !options.exclusion.is_empty();
-        let options = self.for_new_entries(&table, &index, options).await?;
+        let options = self.for_new_entries(&table, &index, options)?;
         if options != IndexOptions::default() {
             self.set_index_options(oid, added, options.clone()).await?;
         }

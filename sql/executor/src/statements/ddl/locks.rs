@@ -22,7 +22,7 @@ use sql_types::Result;
 use super::Editor;
 use crate::catalog::{self, Catalog, stored};
 use crate::evaluation::restart::restart;
-use crate::foundation::layout::{self, FIRST_FORMAT, record};
+use crate::foundation::layout::{self, FIRST_FORMAT, LATEST_FORMAT, record};
 use crate::syntax::{Alteration, Ddl, Rule};
 
 /// How a statement locks the definitions that it changes. Each mode excludes other changes to them.
@@ -67,7 +67,6 @@ pub(super) struct Footprint {
     used: HashSet<Oid>,
     /// The keys of the names that it takes.
     names: HashSet<Bytes>,
-    pub(super) has_second_format: bool,
 }
 
 impl Footprint {
@@ -176,11 +175,10 @@ fn name_keys(table: &Table) -> impl Iterator<Item = Bytes> {
 }
 
 impl Editor {
-    /// Older releases lock the format record exclusively for all DDL, and notice concurrent DDL by
-    /// its being rewritten.
+    /// Must precede the first change to the catalog. It records the format of what DDL stores.
     pub(super) async fn begin(&mut self) -> Result<()> {
         let catalog = self.catalog();
-        let key = layout::catalog_key(record::FORMAT, 0);
+        let key = layout::format_key(FIRST_FORMAT);
         // A database's first DDL also stores the built-in schema, which only one may do.
         let mode = if catalog.is_stored() {
             LockMode::KeyShare
@@ -195,10 +193,15 @@ impl Editor {
             for schema in catalog.schemas() {
                 self.save_schema(schema.clone()).await?;
             }
+            self.transaction()
+                .put(key, layout::encode_record(&FIRST_FORMAT)?)?;
         }
         catalog::announce_change(self.transaction());
-        self.transaction()
-            .put(key, layout::encode_record(&FIRST_FORMAT)?)
+        // All writers agree on the value, so it needs no lock.
+        self.transaction().put(
+            layout::format_key(LATEST_FORMAT),
+            layout::encode_record(&LATEST_FORMAT)?,
+        )
     }
 
     /// Like [`Self::lock_definition`], for any other object.

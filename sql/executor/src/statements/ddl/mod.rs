@@ -18,7 +18,6 @@ mod default_grants;
 mod dependents;
 mod domains;
 mod drop;
-mod format;
 mod grants;
 mod heirs;
 mod immutability;
@@ -228,22 +227,6 @@ impl Editor {
                 .iter_mut()
                 .for_each(|column| column.stored_missing_value = None);
         }
-        if table
-            .columns
-            .iter()
-            .any(|column| !column.ty.is_in_first_format() || column.stored_missing_value.is_some())
-        {
-            self.use_second_format().await?;
-        }
-        if table
-            .columns
-            .iter()
-            .any(|column| column.collation.is_some())
-        {
-            self.use_fifth_format("a collation").await?;
-        }
-        self.allow_types(table.columns.iter().map(|column| column.ty).collect())
-            .await?;
 
         self.transaction().put(
             layout::catalog_key(record::TABLE, table.oid),
@@ -290,22 +273,6 @@ impl Editor {
     }
 
     async fn save_object(&mut self, object: Object) -> Result<()> {
-        self.use_second_format().await?;
-        if let Definition::Composite(table) | Definition::Domain(table, _) = &object.definition
-            && table
-                .columns
-                .iter()
-                .any(|column| column.collation.is_some())
-        {
-            self.use_fifth_format("a collation").await?;
-        }
-        self.allow_types(object.types()).await?;
-        if let Some(feature) = object.fifth_format_feature() {
-            self.use_fifth_format(feature).await?;
-        }
-        if let Some(feature) = object.fourth_format_feature() {
-            self.use_fourth_format(feature).await?;
-        }
         let old_types = self
             .catalog()
             .objects()

@@ -434,9 +434,6 @@ impl Editor {
         };
         self.context
             .require_database_privilege(sql_planner::metadata::Privilege::Create)?;
-        if ["fuzzystrmatch", "ltree", "unaccent", "vector"].contains(&name) {
-            self.use_fifth_format(&format!("extension {name}")).await?;
-        }
         let mut schema = None;
         for option in &create.options {
             match option.defname.as_str() {

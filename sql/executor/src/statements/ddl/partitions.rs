@@ -111,19 +111,6 @@ impl Editor {
             has_postgres_hash |= strategy == Strategy::Hash && !is_hashed_as_released(bound.ty);
             keys.push(key);
         }
-        // Until every node is upgraded, some would place rows by the old hash.
-        Box::pin(
-            self.context
-                .session()
-                .instance
-                .storage
-                .check_feature_level(),
-        )
-        .await?;
-        has_postgres_hash &= self.context.session().database.store.is_level_6();
-        if has_postgres_hash {
-            self.use_fourth_format("this partition key").await?;
-        }
         self.update_options(oid, |options| {
             options.partitioning = Some((strategy, keys));
             options.partition_collations = collations;
@@ -231,10 +218,9 @@ impl Editor {
             }
         }
         self.update(parent.oid, |_| {}).await?;
-        let attachments = self.can_list_attachments().then(BTreeMap::new);
         self.update_options(oid, |options| {
             options.partition_of = Some((parent.oid, bound));
-            options.attachments = attachments;
+            options.attachments = Some(BTreeMap::new());
         })
         .await?;
         for member in affected {

@@ -12,7 +12,7 @@ use sql_types::Result;
 
 use super::Editor;
 use super::storage::Transform;
-use crate::foundation::layout::{self, DISTRIBUTED_FORMAT, record};
+use crate::foundation::layout::{self};
 use crate::foundation::lock;
 use crate::foundation::names::is_temporary_schema;
 
@@ -88,17 +88,12 @@ impl Editor {
         {
             return Ok(None);
         }
-        self.use_second_format().await?;
         let place = if is_partition {
             self.place_of_bounds(table.oid, current, stores).await?
         } else {
             self.next_place(stores).await?
         };
         context.session().database.store.add_place(place).await?;
-        self.transaction().put(
-            layout::catalog_key(record::FORMAT, 2),
-            layout::encode_record(&DISTRIBUTED_FORMAT)?,
-        )?;
         Ok(Some(place))
     }
 

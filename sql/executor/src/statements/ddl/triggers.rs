@@ -129,13 +129,13 @@ impl Editor {
                 );
                 Ok(Callee::Routine(object.oid))
             }
-            None if name == "tsvector_update_trigger" => Ok(Callee::Builtin(name.to_owned())),
             None if matches!(
                 name,
-                "tsvector_update_trigger_column" | "suppress_redundant_updates_trigger"
+                "suppress_redundant_updates_trigger"
+                    | "tsvector_update_trigger"
+                    | "tsvector_update_trigger_column"
             ) =>
             {
-                self.context.require_level_6(name)?;
                 Ok(Callee::Builtin(name.to_owned()))
             }
             None => bail!(

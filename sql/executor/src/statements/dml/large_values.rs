@@ -11,7 +11,7 @@ use crate::evaluation::large_values::{OldState, OldValue};
 use crate::foundation::layout::large::{
     self, CHUNK_BYTES, INLINE_BYTES_MAX, LargeValue, Location, PLAIN_BYTES_MAX,
 };
-use crate::foundation::layout::{self, SIXTH_FORMAT, record};
+use crate::foundation::layout::{self, LARGE_VALUES_FORMAT};
 use crate::foundation::offload::leave_io_thread;
 use crate::foundation::short::SHORT_READ_BYTES;
 
@@ -36,11 +36,6 @@ pub(super) async fn store_row(
     encoded: &[u8],
     old: &mut Replaced<'_>,
 ) -> Result<Bytes> {
-    // Below level 6, a release that cannot read such rows may still run. A row that has large
-    // values proves the level, even if this process has yet to learn it.
-    if old.values.is_empty() && !context.session().database.store.is_level_6() {
-        return Ok(Bytes::copy_from_slice(encoded));
-    }
     if encoded.len() > SHORT_READ_BYTES {
         leave_io_thread().await;
     }
@@ -74,7 +69,7 @@ pub(super) async fn store_row(
     if !values.is_empty() {
         let database = &context.session().database;
         let record = || record_format(database.store.clone());
-        database.sixth_format.get_or_try_init(record).await?;
+        database.large_values_format.get_or_try_init(record).await?;
     }
     Ok(large::join(&values, plain))
 }
@@ -150,16 +145,17 @@ impl Replaced<'_> {
     }
 }
 
-/// Marks the database as one that older releases cannot open. This is a transaction of its own, so
-/// that the writer of a row neither changes the catalog nor commits in a second store.
+/// Records the format of such rows, for a database whose last DDL predates it. This is a
+/// transaction of its own, so that the writer of a row neither changes the catalog nor commits in a
+/// second store.
 async fn record_format(store: Database) -> Result<()> {
     let write = async move {
         let transaction = store.begin(Isolation::ReadCommitted);
-        let keys = [layout::catalog_key(record::FORMAT, SIXTH_FORMAT - 1)];
+        let keys = [layout::format_key(LARGE_VALUES_FORMAT)];
         if transaction.get(&keys, View::Latest).await?[0].is_none() {
             // All writers agree on the value, so it needs no lock.
             let [key] = keys;
-            transaction.put(key, layout::encode_record(&SIXTH_FORMAT)?)?;
+            transaction.put(key, layout::encode_record(&LARGE_VALUES_FORMAT)?)?;
         }
         transaction.commit().await
     };

@@ -196,9 +196,7 @@ impl<'a> Upsert<'a> {
                 .zip(values)
                 .filter_map(|(key, value)| value.and(Some(key)))
                 .collect();
-            let locked = transaction
-                .lock_new_keys(&found, LockMode::KeyShare)
-                .await?;
+            let locked = transaction.lock_new_keys(&found).await?;
             if transaction.isolation() != Isolation::ReadCommitted
                 && locked.iter().any(|key| key.changed && key.value.is_some())
             {

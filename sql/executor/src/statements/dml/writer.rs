@@ -208,12 +208,7 @@ impl Writer {
     pub(super) async fn claim_new(&mut self, mut keys: Vec<Bytes>) -> Result<()> {
         keys.retain(|key| !self.claimed.contains_key(key));
         if !keys.is_empty() {
-            let locked = Box::pin(
-                self.context
-                    .transaction()
-                    .lock_new_keys(&keys, LockMode::NoKeyUpdate),
-            )
-            .await?;
+            let locked = Box::pin(self.context.transaction().lock_new_keys(&keys)).await?;
             self.claimed.extend(keys.into_iter().zip(locked));
         }
         Ok(())

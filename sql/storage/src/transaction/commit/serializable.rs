@@ -2,7 +2,7 @@
 //! the rules.
 //!
 //! A serializable transaction sends the ranges that it has read with its commit, even if it has
-//! written nothing. Below feature level 6 only a writer does, and it fails if any has changed.
+//! written nothing.
 
 use super::reads_by_store;
 use crate::link::Delivery;
@@ -44,7 +44,7 @@ pub(super) enum Role {
 /// What a commit must validate.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Validated<'a> {
-    /// `None` unless the transaction is serializable and the cluster is at feature level 6.
+    /// `None` unless the transaction is serializable.
     pub(super) role: Option<Role>,
     pub(super) reads: &'a [KeyRange],
 }
@@ -55,7 +55,7 @@ impl Transaction {
     /// transaction that could have made it fail then fails instead.
     pub async fn take_safe_snapshot(&self) -> Result<()> {
         let has_snapshot = self.state().catalog_version.is_some();
-        if has_snapshot || !self.detects_pivots() {
+        if has_snapshot || !self.is_serializable() {
             return Ok(());
         }
         let everything = [KeyRange::prefix(&[])];
@@ -101,8 +101,8 @@ impl Transaction {
         self.validate_everywhere(Some(Role::ReadOnly), &reads).await
     }
 
-    pub(super) fn detects_pivots(&self) -> bool {
-        self.isolation() == Isolation::Serializable && self.0.database.is_level_6()
+    pub(super) fn is_serializable(&self) -> bool {
+        self.isolation() == Isolation::Serializable
     }
 
     /// What a commit with writes must validate.
@@ -118,7 +118,7 @@ impl Transaction {
     }
 
     pub(super) async fn role_of_writer(&self, changes_catalog: bool) -> Result<Option<Role>> {
-        if !self.detects_pivots() {
+        if !self.is_serializable() {
             return Ok(None);
         }
         let Observations {

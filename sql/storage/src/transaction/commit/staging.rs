@@ -56,7 +56,6 @@ impl Transaction {
         let position = self.position_in(place);
         let is_registered = self.state().branch(place).is_registered;
         self.state().branch(place).needs_release = true;
-        let is_level_4 = database.is_level_4();
 
         // Decided once: without its catalog part the buffer may count as small, yet two parts are
         // sent and need their tables held.
@@ -68,8 +67,7 @@ impl Transaction {
         } else {
             None
         };
-        // Below level 4, a large commit names no tables and holds the whole store.
-        let held_tables = if is_level_4 && is_large {
+        let held_tables = if is_large {
             writes.tables(reads)
         } else {
             Vec::new()
@@ -86,7 +84,7 @@ impl Transaction {
         } else {
             "SQL.STAGE"
         };
-        let mut parts = writes.parts(is_level_4)?;
+        let mut parts = writes.parts()?;
         let mut encode_next =
             || -> Result<_> { Ok(parts.encode_next()?.or_else(|| final_part.take())) };
         let mut last_part = encode_next()?.unwrap_or_default();
@@ -117,8 +115,7 @@ impl Transaction {
             let stays_in_store = to.as_ref().is_none_or(|to| database.place_of(to) == place);
             !has_staged_parts && stays_in_store
         };
-        if is_level_4
-            && let Some(moves) = moves
+        if let Some(moves) = moves
             && moves.iter().all(can_follow)
         {
             for (from, to) in moves {

@@ -43,7 +43,7 @@ impl Transaction {
         }
         let is_pending = state.pending_guards.iter().any(|(_, own)| *own == key);
         let is_writer = is_pending && !state.locker_guards.contains_key(&key);
-        if !is_writer && self.0.database.is_level_6() {
+        if !is_writer {
             state.locker_guards.insert(key.clone(), place);
         }
         state.add_guard(place, key);
@@ -70,13 +70,8 @@ impl Transaction {
         mode: TableMode,
         wait: LockWait,
     ) -> Result<Vec<Locked>> {
-        let policy = if self.0.database.is_level_6() {
-            Policy::Table(mode, wait)
-        } else {
-            Policy::Key(wait)
-        };
         let replies = self
-            .request_locks(keys, &|_| (mode.as_row_mode(), policy))
+            .request_locks(keys, &|_| Policy::Table(mode, wait))
             .await?;
         Ok(self.with_own_writes(keys, replies))
     }

@@ -3,8 +3,8 @@
 //! Two transactions that insert the same key both lock it while it is absent. The second waits, and
 //! then finds the key in use, or free again after a rollback.
 
+use super::Locked;
 use super::request::{KeyLock, KeyReply, Policy};
-use super::{LockMode, LockWait, Locked};
 use crate::place::STORAGE_ID_BYTES;
 use crate::range::successor;
 use crate::resp::{Reply, pack};
@@ -20,18 +20,12 @@ const RUN_BYTES_MAX: usize = 256 << 10;
 
 impl Transaction {
     /// Locks those of the keys that are free, in order to add them. For one that is in use, it only
-    /// waits until no transaction is removing it. Before feature level 4, every key is locked in
-    /// the `fallback` mode.
-    pub async fn lock_new_keys(&self, keys: &[Bytes], fallback: LockMode) -> Result<Vec<Locked>> {
+    /// waits until no transaction is removing it.
+    pub async fn lock_new_keys(&self, keys: &[Bytes]) -> Result<Vec<Locked>> {
         if self.assume_absent(keys)? {
             return Ok(self.with_own_writes(keys, vec![KeyReply::default(); keys.len()]));
         }
-        let request = if self.0.database.is_level_4() {
-            (LockMode::NoKeyUpdate, Policy::NewKey)
-        } else {
-            (fallback, Policy::Key(LockWait::Block))
-        };
-        let replies = self.request_locks(keys, &|_| request).await?;
+        let replies = self.request_locks(keys, &|_| Policy::NewKey).await?;
         Ok(self.with_own_writes(keys, replies))
     }
 
@@ -40,7 +34,7 @@ impl Transaction {
     /// Those keys are free, and are removed from the list.
     pub async fn lock_vacant_keys(&self, keys: &mut Vec<Bytes>) -> Result<()> {
         let is_assuming = self.state().assumptions.is_some();
-        if keys.len() < RUN_KEYS_MIN || !self.0.database.is_level_4() || is_assuming {
+        if keys.len() < RUN_KEYS_MIN || is_assuming {
             return Ok(());
         }
         // A run is a request of its own, which does not carry them.
@@ -86,7 +80,6 @@ impl Transaction {
         }
         let packed = Bytes::from(packed);
         let run = KeyLock {
-            mode: LockMode::NoKeyUpdate,
             policy: Policy::Run,
             key: &packed,
         };

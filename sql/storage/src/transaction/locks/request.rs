@@ -15,19 +15,19 @@ use sql_types::{Error, Result, sqlstate};
 /// The most keys in one request. Locking them occupies the engine's core for under a millisecond.
 const LOCKED_KEYS_MAX: usize = 128;
 
-/// What the store locks for a key, and what it does about a conflict.
+/// What the store locks for a key, in which mode, and what it does about a conflict.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Policy {
     /// The key, which need not exist.
-    Key(LockWait),
-    /// The same, in a table mode instead of the request's. It needs feature level 6.
+    Key(LockMode, LockWait),
+    /// The same, in a table mode.
     Table(TableMode, LockWait),
     /// The key after any wait, and without its value in the reply.
     Guard(TableMode),
-    /// The key after any wait for its holders, but ahead of their queue. It needs feature level 6.
+    /// The key after any wait for its holders, but ahead of their queue.
     Reference,
     /// The row that has the key in the snapshot, wherever it is now.
-    Row(LockWait),
+    Row(LockMode, LockWait),
     /// The key if it is free.
     NewKey,
     /// Many packed keys, or none of them if their span is not vacant.
@@ -36,7 +36,6 @@ pub(super) enum Policy {
 
 /// One item of a request.
 pub(super) struct KeyLock<'a> {
-    pub(super) mode: LockMode,
     pub(super) policy: Policy,
     pub(super) key: &'a Bytes,
 }
@@ -53,23 +52,16 @@ impl Transaction {
     /// Locks and reads the keys to which foreign keys refer. As in PostgreSQL, that does not wait
     /// behind a request that is itself waiting for such locks.
     pub async fn lock_referenced_keys(&self, keys: &[Bytes]) -> Result<Vec<Locked>> {
-        let policy = if self.0.database.is_level_6() {
-            Policy::Reference
-        } else {
-            Policy::Key(LockWait::Block)
-        };
-        let replies = self
-            .request_locks(keys, &|_| (LockMode::KeyShare, policy))
-            .await?;
+        let replies = self.request_locks(keys, &|_| Policy::Reference).await?;
         Ok(self.with_own_writes(keys, replies))
     }
 
-    /// Locks keys in the given order, after the pending guards. `request` gives the mode and policy
-    /// for the key at each position.
+    /// Locks keys in the given order, after the pending guards. `policy` is called with the position
+    /// of each key.
     pub(super) async fn request_locks(
         &self,
         keys: &[Bytes],
-        request: &(dyn Fn(usize) -> (LockMode, Policy) + Sync),
+        policy: &(dyn Fn(usize) -> Policy + Sync),
     ) -> Result<Vec<KeyReply>> {
         keys.iter().try_for_each(|key| check_key(key))?;
         let _locking = self.0.locking.lock().await;
@@ -90,10 +82,9 @@ impl Transaction {
                 .zip(modes)
                 .map(|(key, mode)| KeyLock::guard(key, mode)),
         );
-        wanted.extend(contended.iter().map(|&index| {
-            let (mode, policy) = request(index);
-            let key = &keys[index];
-            KeyLock { mode, policy, key }
+        wanted.extend(contended.iter().map(|&index| KeyLock {
+            policy: policy(index),
+            key: &keys[index],
         }));
         self.count_reads(contended.len());
 
@@ -212,7 +203,6 @@ impl Transaction {
 impl<'a> KeyLock<'a> {
     fn guard(key: &'a Bytes, mode: TableMode) -> Self {
         Self {
-            mode: LockMode::KeyShare,
             policy: Policy::Guard(mode),
             key,
         }
@@ -220,22 +210,22 @@ impl<'a> KeyLock<'a> {
 
     fn append_to(&self, args: Args) -> Args {
         let policy = match self.policy {
-            Policy::Key(LockWait::Block) | Policy::Table(_, LockWait::Block) => "WAIT",
-            Policy::Key(LockWait::NoWait) | Policy::Table(_, LockWait::NoWait) => "NOWAIT",
-            Policy::Key(LockWait::SkipLocked) | Policy::Table(_, LockWait::SkipLocked) => "SKIP",
+            Policy::Key(_, LockWait::Block) | Policy::Table(_, LockWait::Block) => "WAIT",
+            Policy::Key(_, LockWait::NoWait) | Policy::Table(_, LockWait::NoWait) => "NOWAIT",
+            Policy::Key(_, LockWait::SkipLocked) | Policy::Table(_, LockWait::SkipLocked) => "SKIP",
             Policy::Guard(_) => "GUARD",
             Policy::Reference => "REFERENCE",
-            Policy::Row(LockWait::Block) => "ROWWAIT",
-            Policy::Row(LockWait::NoWait) => "ROWNOWAIT",
-            Policy::Row(LockWait::SkipLocked) => "ROWSKIP",
+            Policy::Row(_, LockWait::Block) => "ROWWAIT",
+            Policy::Row(_, LockWait::NoWait) => "ROWNOWAIT",
+            Policy::Row(_, LockWait::SkipLocked) => "ROWSKIP",
             Policy::NewKey => "NEW",
             Policy::Run => "RUN",
         };
         let mode = match self.policy {
-            // An engine at any level takes a `KEYSHARE` guard for a writer's.
-            Policy::Guard(TableMode::RowExclusive) => self.mode.keyword(),
+            Policy::Key(mode, _) | Policy::Row(mode, _) => mode.keyword(),
             Policy::Table(mode, _) | Policy::Guard(mode) => mode.keyword(),
-            _ => self.mode.keyword(),
+            Policy::Reference => LockMode::KeyShare.keyword(),
+            Policy::NewKey | Policy::Run => LockMode::NoKeyUpdate.keyword(),
         };
         args.arg(mode).arg(policy).arg(self.key)
     }

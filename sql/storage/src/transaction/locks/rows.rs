@@ -58,21 +58,20 @@ impl Transaction {
         wait: LockWait,
     ) -> Result<Option<Vec<Option<LockedRow>>>> {
         self.snapshot_before_waiting().await?;
-        let engine_follows_rows = self.0.database.is_level_4();
         // The store cannot follow a row that an earlier statement of this transaction has written,
         // because it has not seen that. No other transaction can have moved such a row.
         let is_own = keys
             .iter()
             .map(|key| Ok(self.state().writes.get(key, View::Statement)?.is_some()))
             .collect::<Result<Vec<_>>>()?;
-        let request = |index: usize| {
-            if engine_follows_rows && !is_own[index] {
-                (mode, Policy::Row(wait))
+        let policy = |index: usize| {
+            if is_own[index] {
+                Policy::Key(mode, wait)
             } else {
-                (mode, Policy::Key(wait))
+                Policy::Row(mode, wait)
             }
         };
-        let replies = self.request_locks(keys, &request).await?;
+        let replies = self.request_locks(keys, &policy).await?;
 
         let mut state = self.state();
         let mut rows = Vec::with_capacity(keys.len());
@@ -87,9 +86,7 @@ impl Transaction {
             if changed && state.isolation != Isolation::ReadCommitted {
                 return Err(concurrent_update());
             }
-            // An engine that does not follow rows reports a moved one as deleted.
-            let is_untraceable =
-                locked.changed && is_absent && (may_have_moved || !engine_follows_rows);
+            let is_untraceable = locked.changed && is_absent && may_have_moved;
             // `SKIP LOCKED` does not promise a complete result, so it just leaves the row out.
             if is_untraceable && wait != LockWait::SkipLocked {
                 return Ok(None);

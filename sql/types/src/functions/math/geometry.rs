@@ -71,40 +71,38 @@ pub(super) fn register(r: &mut Registry) {
         |c| Ok(distance(c)?.into()),
     );
     register_tests(r);
-    r.level_6(|r| {
-        r.scalar("?#(box, box) bool", |c| {
-            Ok(overlap(arg(c, 0), arg(c, 1)).into())
-        });
-        r.scalar("<^ >^(T, T) bool for point box", |c| {
-            let upper = usize::from(c.function.name == "<^");
-            let top = arg(c, 1 - upper).high[1];
-            let bottom = arg(c, upper).low[1];
-            // Boxes may touch.
-            let is_box = c.ty(0) == Type::Box;
-            Ok(if is_box {
-                top <= bottom + EPSILON
-            } else {
-                top + EPSILON < bottom
-            }
-            .into())
-        });
-        r.scalar("##(point, box) point", |c| {
-            let own = arg(c, 0).low;
-            let Rectangle { low, high } = arg(c, 1);
-            Ok(point(
-                [0, 1].map(|axis| own[axis].max(low[axis]).min(high[axis])),
-            ))
-        });
-        r.scalar("slope(point, point) float8", |c| {
-            let [a, b] = [0, 1].map(|index| arg(c, index).low);
-            Ok(Datum::Float(
-                match [0, 1].map(|axis| is_near(a[axis], b[axis])) {
-                    [true, _] => f64::INFINITY,
-                    [_, true] => 0.0,
-                    _ => (a[1] - b[1]) / (a[0] - b[0]),
-                },
-            ))
-        });
+    r.scalar("?#(box, box) bool", |c| {
+        Ok(overlap(arg(c, 0), arg(c, 1)).into())
+    });
+    r.scalar("<^ >^(T, T) bool for point box", |c| {
+        let upper = usize::from(c.function.name == "<^");
+        let top = arg(c, 1 - upper).high[1];
+        let bottom = arg(c, upper).low[1];
+        // Boxes may touch.
+        let is_box = c.ty(0) == Type::Box;
+        Ok(if is_box {
+            top <= bottom + EPSILON
+        } else {
+            top + EPSILON < bottom
+        }
+        .into())
+    });
+    r.scalar("##(point, box) point", |c| {
+        let own = arg(c, 0).low;
+        let Rectangle { low, high } = arg(c, 1);
+        Ok(point(
+            [0, 1].map(|axis| own[axis].max(low[axis]).min(high[axis])),
+        ))
+    });
+    r.scalar("slope(point, point) float8", |c| {
+        let [a, b] = [0, 1].map(|index| arg(c, index).low);
+        Ok(Datum::Float(
+            match [0, 1].map(|axis| is_near(a[axis], b[axis])) {
+                [true, _] => f64::INFINITY,
+                [_, true] => 0.0,
+                _ => (a[1] - b[1]) / (a[0] - b[0]),
+            },
+        ))
     });
 }
 

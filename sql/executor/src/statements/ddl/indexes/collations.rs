@@ -15,8 +15,7 @@ use crate::statements::ddl::Editor;
 use crate::syntax::IndexShape;
 
 impl Editor {
-    /// The `COLLATE` clauses that differ from their columns'. Until every node can store them, only
-    /// those that change the order count.
+    /// The `COLLATE` clauses that differ from their columns'.
     pub(super) fn declared_collations(
         &self,
         table: &Table,
@@ -47,12 +46,7 @@ impl Editor {
         let of_column = key
             .column()
             .and_then(|position| table.columns[position].collation);
-        let is_redundant = if self.context.session().database.store.is_level_6() {
-            of_column.map(Collation::oid) == Some(collation.oid())
-        } else {
-            let own = collation_over(&value, table, catalog.locale().collation);
-            collation.is_bytewise() && own.is_ok_and(Collation::is_bytewise)
-        };
+        let is_redundant = of_column.map(Collation::oid) == Some(collation.oid());
         Ok((!is_redundant).then_some(collation))
     }
 

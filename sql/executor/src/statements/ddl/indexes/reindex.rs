@@ -157,9 +157,9 @@ impl Editor {
         options: IndexOptions,
     ) -> Result<IndexOptions> {
         Ok(IndexOptions {
-            is_directed: self.needs_directions(&index.keys).await?,
+            is_directed: super::needs_directions(&index.keys),
             is_invalid: false,
-            ..self.for_new_entries(table, index, options).await?
+            ..self.for_new_entries(table, index, options)?
         })
     }
 
@@ -183,7 +183,7 @@ impl Editor {
 
     async fn add_replacement(&mut self, oid: Oid) -> Result<()> {
         let (table, position, options) = self.find_index(oid)?;
-        if !supports_concurrent_build(&table) || !self.has_second_format().await? {
+        if !supports_concurrent_build(&table) {
             return self.rebuild(oid).await;
         }
         let old = &table.indexes[position];

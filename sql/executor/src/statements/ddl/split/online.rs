@@ -69,8 +69,7 @@ impl Editor {
         let catalog = self.catalog();
         let guarded = self.transaction().guarded_keys();
         let store = &self.context.session().database.store;
-        store.is_level_6()
-            && store.is_distributed()
+        store.is_distributed()
             && self.transaction().isolation() == Isolation::ReadCommitted
             && Arc::ptr_eq(&catalog, catalog.committed())
             && !guarded.contains(&layout::catalog_key(record::TABLE, source.oid))
@@ -134,7 +133,7 @@ impl Editor {
     /// Deletes what failed splits have copied.
     pub(in crate::statements::ddl) async fn drop_unfinished_splits(&self) -> Result<()> {
         let store = &self.context.session().database.store;
-        if !store.is_level_6() || !store.is_distributed() {
+        if !store.is_distributed() {
             return Ok(());
         }
         let options = ScanOptions {
