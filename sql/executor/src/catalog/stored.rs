@@ -1,10 +1,9 @@
 //! The stored records of relations and other objects.
 //!
-//! The fields of a relation's record hold plain SQL, which every release reads. The
-//! [definitions](sql_planner::definition) follow in the field `bound`, in the order of
-//! [`definitions`]. A record that an older release wrote lacks that field, and is bound when it is
-//! loaded. From the second format on, `missing` has the values of columns in the rows that were
-//! stored before they were added.
+//! A relation's record has its expressions and query in [bound form](sql_planner::definition). An
+//! older record has plain SQL in those fields. Its bound forms are then in the field `bound`, in
+//! the order of [`definitions`], or if it lacks that field, are made when it is loaded. The field
+//! `missing` has the values of columns in the rows that were stored before they were added.
 //!
 //! The record of a routine or database has its privileges under [other names](stored_privileges).
 
@@ -14,14 +13,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use sql_planner::binder::{Place, define_scalar, define_view};
-use sql_planner::definition::{self, Style};
+use sql_planner::definition;
 use sql_planner::metadata::{
     ConstraintKind, IndexValue, Oid, Privilege, Table, TableKind, ViewSource,
 };
 use sql_planner::objects::{Callee, Definition, Object, Objects, RoutineKind};
 use sql_types::codec::{decode_value, encode_value};
 use sql_types::{
-    ARRAY_OID_OFFSET, Datum, Env, Error, Result, Type, TypeArena, parse_qualified_name, quote_ident,
+    ARRAY_OID_OFFSET, Datum, Env, Error, Result, Type, TypeArena, parse_qualified_name,
 };
 
 use super::Catalog;
@@ -34,8 +33,7 @@ type Target = Option<(Type, i32)>;
 #[derive(Serialize)]
 struct Record<'a> {
     #[serde(flatten)]
-    plain: &'a Table,
-    bound: Vec<String>,
+    table: &'a Table,
     /// Column positions, each with a value in the row encoding as hexadecimal digits.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     missing: Vec<(usize, String)>,
@@ -216,8 +214,7 @@ fn missing_values(table: &Table) -> Vec<(usize, String)> {
     values
 }
 
-/// Each privilege of this kind of object that release 0.2.0 has no name for, and the one under
-/// whose name it is stored.
+/// Each privilege of this kind of object that is stored under the name of another, with that other.
 fn stored_privileges(definition: &Definition) -> &'static [(Privilege, Privilege)] {
     match definition {
         Definition::Routine(_) | Definition::DefaultGrants('f', _) => {
@@ -319,41 +316,15 @@ impl Relations<'_> {
         Some(Arc::new(table))
     }
 
-    /// Builds the record. For a view it also lists what the names in the plain query mean.
+    /// Builds the record. For a view it also lists the relations and columns that it uses.
     pub(crate) fn encode(&self, table: &mut Table) -> Result<Bytes> {
         if let TableKind::View(view) | TableKind::MaterializedView(view) = &mut table.kind
             && definition::is_bound(&view.query)
         {
             view.sources = self.sources(definition::references(&view.query));
         }
-        // Older releases find the users of a sequence by this spelling.
-        let class_name = |oid| {
-            let relation = self.by_oid(oid)?;
-            let is_bare = relation.schema == "public" && table.view().is_none();
-            Some(
-                if is_bare {
-                    String::new()
-                } else {
-                    quote_ident(&relation.schema) + "."
-                } + &quote_ident(&relation.name),
-            )
-        };
-        let style = Style {
-            catalog: &PlainNames {
-                relations: self,
-                owner: table,
-            },
-            class_name: &class_name,
-            is_pretty: true,
-        };
-        let mut plain = table.clone();
-        let texts = definitions(&mut plain)
-            .into_iter()
-            .map(|(text, _)| std::mem::replace(text, definition::to_sql(text, table, &style)));
-        let bound = texts.collect();
         layout::encode_record(&Record {
-            plain: &plain,
-            bound,
+            table,
             missing: missing_values(table),
         })
     }
@@ -508,7 +479,7 @@ mod tests {
     }
 
     #[test]
-    fn privileges_keep_the_names_that_they_were_released_with() {
+    fn privileges_keep_their_stored_names() {
         use Privilege::{Connect, Create, Execute, Temporary, Usage};
         let cases: [(&str, &str, &[Privilege]); 3] = [
             (

@@ -81,8 +81,8 @@ pub(crate) struct OpenDatabase {
     pub(crate) listeners: Listeners,
     pub(crate) counters: Arc<DatabaseCounters>,
     pub(crate) lock: tokio::sync::Mutex<Weak<DatabaseLock>>,
-    /// Set once the database is known to have the record of that format.
-    pub(crate) large_values_format: tokio::sync::OnceCell<()>,
+    /// Set once the database is known to have the record of the latest format.
+    pub(crate) has_latest_format: tokio::sync::OnceCell<()>,
 }
 
 struct KnownDatabase {
@@ -180,7 +180,7 @@ impl Instance {
                     listeners: Listeners::default(),
                     counters: lock(&self.counters).entry(oid).or_default().clone(),
                     lock: Default::default(),
-                    large_values_format: Default::default(),
+                    has_latest_format: Default::default(),
                 })
             });
         let excess = all

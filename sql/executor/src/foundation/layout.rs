@@ -38,12 +38,10 @@ use super::Row;
 
 /// The format of the catalog records and of the key and row encodings. Each format only adds to the
 /// previous ones, which `docs/internals/sql.md` lists. A database is in the highest format that has
-/// a [record](format_key), and all DDL records this one.
+/// a [record](format_key), and DDL and the first writer of a [`large`] value record this one.
 pub(crate) const LATEST_FORMAT: u32 = 7;
 /// Every database with a catalog has the record of this format.
 pub(crate) const FIRST_FORMAT: u32 = 1;
-/// Has rows with [`large`] values. The first writer of one records it, without DDL.
-pub(crate) const LARGE_VALUES_FORMAT: u32 = 6;
 
 pub(crate) const CATALOG: u32 = 0;
 pub(crate) const NOTIFICATIONS: u32 = 1;

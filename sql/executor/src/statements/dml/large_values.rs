@@ -11,7 +11,7 @@ use crate::evaluation::large_values::{OldState, OldValue};
 use crate::foundation::layout::large::{
     self, CHUNK_BYTES, INLINE_BYTES_MAX, LargeValue, Location, PLAIN_BYTES_MAX,
 };
-use crate::foundation::layout::{self, LARGE_VALUES_FORMAT};
+use crate::foundation::layout::{self, LATEST_FORMAT};
 use crate::foundation::offload::leave_io_thread;
 use crate::foundation::short::SHORT_READ_BYTES;
 
@@ -69,7 +69,7 @@ pub(super) async fn store_row(
     if !values.is_empty() {
         let database = &context.session().database;
         let record = || record_format(database.store.clone());
-        database.large_values_format.get_or_try_init(record).await?;
+        database.has_latest_format.get_or_try_init(record).await?;
     }
     Ok(large::join(&values, plain))
 }
@@ -145,17 +145,17 @@ impl Replaced<'_> {
     }
 }
 
-/// Records the format of such rows, for a database whose last DDL predates it. This is a
+/// Records the latest format, which a database lacks if its last DDL predates that. This is a
 /// transaction of its own, so that the writer of a row neither changes the catalog nor commits in a
 /// second store.
 async fn record_format(store: Database) -> Result<()> {
     let write = async move {
         let transaction = store.begin(Isolation::ReadCommitted);
-        let keys = [layout::format_key(LARGE_VALUES_FORMAT)];
+        let keys = [layout::format_key(LATEST_FORMAT)];
         if transaction.get(&keys, View::Latest).await?[0].is_none() {
             // All writers agree on the value, so it needs no lock.
             let [key] = keys;
-            transaction.put(key, layout::encode_record(&LARGE_VALUES_FORMAT)?)?;
+            transaction.put(key, layout::encode_record(&LATEST_FORMAT)?)?;
         }
         transaction.commit().await
     };

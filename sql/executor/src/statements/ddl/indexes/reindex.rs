@@ -150,12 +150,7 @@ impl Editor {
     }
 
     /// The options of an index for its new entries.
-    async fn renewed(
-        &self,
-        table: &Table,
-        index: &Index,
-        options: IndexOptions,
-    ) -> Result<IndexOptions> {
+    fn renewed(&self, table: &Table, index: &Index, options: IndexOptions) -> Result<IndexOptions> {
         Ok(IndexOptions {
             is_directed: super::needs_directions(&index.keys),
             is_invalid: false,
@@ -166,9 +161,7 @@ impl Editor {
     pub(super) async fn rebuild(&mut self, oid: Oid) -> Result<()> {
         let (mut table, position, options) = self.find_index(oid)?;
         self.require_no_pending_checks(&table)?;
-        let options = self
-            .renewed(&table, &table.indexes[position], options)
-            .await?;
+        let options = self.renewed(&table, &table.indexes[position], options)?;
         self.set_index_options(table.oid, oid, options.clone())
             .await?;
         self.transaction()
@@ -205,7 +198,7 @@ impl Editor {
             is_invalid: true,
             deferral: None,
             exclusion: Vec::new(),
-            ..self.renewed(&table, old, options).await?
+            ..self.renewed(&table, old, options)?
         };
         self.add_index(table, index, options).await
     }
