@@ -22,13 +22,10 @@ mod vector;
 mod window;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Instant;
 
 use async_trait::async_trait;
 use futures::{StreamExt, TryStreamExt, stream};
-use sql_executor::{
-    Context, ExplainOptions, Instance, PlanNode, PlanReport, QueryEngine, RowStream,
-};
+use sql_executor::{Context, Instance, PlanNode, PlanReport, QueryEngine, RowStream};
 use sql_planner::metadata::{Oid, Table, TableKind};
 use sql_planner::{OutputColumn, Query};
 use sql_types::{Datum, Result};
@@ -142,27 +139,6 @@ impl QueryEngine for Analytics {
     async fn query(&self, query: &Query, context: &Arc<Context>) -> Result<RowStream> {
         let (plan, execution) = self.plan(query, context, false).await?;
         run(query, &plan, &execution)
-    }
-
-    async fn explain(
-        &self,
-        query: &Query,
-        context: &Arc<Context>,
-        analyze: bool,
-        _verbose: bool,
-    ) -> Result<Vec<String>> {
-        let started = Instant::now();
-        let (plan, execution) = self.plan(query, context, analyze).await?;
-        if analyze {
-            run(query, &plan, &execution)?
-                .try_for_each(|_| async { Ok(()) })
-                .await?;
-        }
-        Ok(report(query, plan, execution)()?.render(
-            ExplainOptions::new(analyze),
-            None,
-            Some(started.elapsed()),
-        ))
     }
 
     async fn describe(&self, query: &Query, context: &Arc<Context>) -> Result<PlanNode> {

@@ -70,4 +70,4 @@ pub use crate::foundation::{Field, Row, RowStream};
 pub use crate::sessions::{Login, Parsed, Prepared, Session};
 pub use crate::statements::dml::CopyIn;
 pub use crate::statements::outcome::{Outcome, Tag};
-pub use crate::syntax::{CopyOptions, ExplainOptions};
+pub use crate::syntax::CopyOptions;

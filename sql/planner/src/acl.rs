@@ -25,7 +25,7 @@ pub const COLUMN_PRIVILEGES: &[Privilege] = &[Insert, Select, Update, References
 pub const SEQUENCE_PRIVILEGES: &[Privilege] = &[Select, Update, Usage];
 pub const SCHEMA_PRIVILEGES: &[Privilege] = &[Usage, Create];
 pub const DATABASE_PRIVILEGES: &[Privilege] = &[Create, Temporary, Connect];
-pub const PARAMETER_PRIVILEGES: &[Privilege] = &[Set, AlterSystem];
+pub(crate) const PARAMETER_PRIVILEGES: &[Privilege] = &[Set, AlterSystem];
 
 /// One privilege of one role.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -46,17 +46,7 @@ pub trait Runtime: Send + Sync {
         subquery: &Arc<Subquery>,
         outer: &[Datum],
         visit: &mut RowVisitor<'_>,
-    ) -> Result<()> {
-        for row in self
-            .query(&subquery.query.instantiate(&subquery.outer, outer))
-            .await?
-        {
-            if visit(&row)? {
-                break;
-            }
-        }
-        Ok(())
-    }
+    ) -> Result<()>;
 }
 
 /// Evaluates the argument of the `LIMIT` or `OFFSET` clause. NULL gives `None`.

@@ -571,7 +571,7 @@ impl Parameter {
 }
 
 impl Policy {
-    pub fn applies_to(&self, kind: AccessKind) -> bool {
+    pub(crate) fn applies_to(&self, kind: AccessKind) -> bool {
         let code = match kind {
             AccessKind::Select => 'r',
             AccessKind::Insert => 'a',

@@ -26,7 +26,7 @@ pub struct Bound {
     /// The data-modifying queries of the `WITH` clause, in order.
     pub modifying_ctes: Vec<ModifyingCte>,
     /// The casts of the query's own string literals that are left for run time. Only
-    /// [`crate::bind_query`] collects them.
+    /// [`crate::binder::bind_query`] collects them.
     pub literal_casts: Vec<Expr>,
 }
 
@@ -35,8 +35,8 @@ pub struct Bound {
 pub struct ModifyingCte {
     /// What to run.
     pub statement: BoundStatement,
-    /// Present if the query is referenced. Its rows must be given to
-    /// [`crate::SubqueryCache::set_result`] before they are read.
+    /// Present if the query is referenced. The executor must supply its rows before they are
+    /// read.
     pub result: Option<Arc<Subquery>>,
 }
 

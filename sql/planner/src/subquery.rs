@@ -55,16 +55,6 @@ impl SubqueryCache {
         }
     }
 
-    /// Sets the result of an uncorrelated subquery, whose own query then never runs.
-    pub fn set_result(&self, subquery: &Arc<Subquery>, rows: Vec<Vec<Datum>>) -> Result<()> {
-        let (rows, _) = self.charge(&[], rows)?;
-        self.entries().results.insert(
-            (Arc::as_ptr(subquery).addr(), Vec::new()),
-            (subquery.clone(), rows),
-        );
-        Ok(())
-    }
-
     fn entries(&self) -> MutexGuard<'_, Entries> {
         self.entries.lock().unwrap_or_else(PoisonError::into_inner)
     }

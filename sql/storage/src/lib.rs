@@ -29,19 +29,17 @@ mod workers;
 mod write_buffer;
 
 pub use control::{Identity, Storage, TlsSettings, User};
-pub use database::Database;
-pub use database::Split;
+pub use database::{Database, Split};
 pub use link::Config;
 pub use place::Place;
 pub use range::KeyRange;
 pub use sorted_rows::SortedRows;
 pub use table_mode::TableMode;
-pub use transaction::{Assuming, Blocking, Found, KeyCounts, RangeVersion, ReadingAhead, Search};
 pub use transaction::{
-    Isolation, LockMode, LockWait, Locked, Savepoint, Scan, ScanOptions, SequenceOptions,
-    Transaction, View, is_stale_catalog,
+    Assuming, Blocking, Found, Isolation, KeyCounts, LockMode, LockWait, Locked, LockedRow, Nested,
+    RangeVersion, ReadingAhead, Savepoint, Scan, ScanOptions, Search, SequenceOptions, Transaction,
+    View, is_stale_catalog,
 };
-pub use transaction::{LockedRow, Nested};
 pub use workers::Worker;
 pub use write_buffer::spill::KeySet;
 

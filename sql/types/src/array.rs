@@ -118,7 +118,7 @@ impl Datum {
     }
 
     /// Converts each item of an array, and keeps its dimensions. NULL stays NULL.
-    pub fn map_items(&self, convert: impl FnMut(&Datum) -> Result<Datum>) -> Result<Datum> {
+    pub(crate) fn map_items(&self, convert: impl FnMut(&Datum) -> Result<Datum>) -> Result<Datum> {
         let Some(items) = self.as_array() else {
             return Ok(self.clone());
         };

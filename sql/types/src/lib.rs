@@ -63,7 +63,7 @@ pub use crate::limits::MAX_VALUE_BYTES;
 pub use crate::locale::{Collation, Letters, Locale};
 pub use crate::memory::{Budget, Memory, MemoryPool, row_size};
 pub use crate::numeric::Numeric;
-pub use crate::partition_hash::{is_hashed_as_released, partition_hash, released_partition_hash};
+pub use crate::partition_hash::{has_equal_legacy_hash, legacy_partition_hash, partition_hash};
 pub use crate::quote::{parse_qualified_name, quote_ident, quote_literal};
 pub use crate::search::{BuiltinConfiguration, Dictionary, Language, Mapping, TokenType};
 pub use crate::tally::Tally;

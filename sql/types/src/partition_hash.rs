@@ -20,14 +20,14 @@ pub fn partition_hash(key: &[Datum], types: impl IntoIterator<Item = Type>) -> u
 }
 
 /// The hash that release 0.2.0 used, which its tables keep. It is the same if
-/// [`is_hashed_as_released`] holds for all types.
-pub fn released_partition_hash(key: &[Datum]) -> u64 {
+/// [`has_equal_legacy_hash`] holds for all types.
+pub fn legacy_partition_hash(key: &[Datum]) -> u64 {
     let values = key.iter().filter(|value| !value.is_null());
     combine(values.map(|value| hash(value, SEED)))
 }
 
 /// Whether the two hashes agree for all values of a type.
-pub fn is_hashed_as_released(ty: Type) -> bool {
+pub fn has_equal_legacy_hash(ty: Type) -> bool {
     let ty = ty.base();
     ty.is_integer()
         || ty.is_string()
@@ -72,7 +72,7 @@ fn hash_of_type(value: &Datum, ty: Type) -> u64 {
     let ty = ty.base();
     match value {
         Datum::Null => 0,
-        _ if is_hashed_as_released(ty) => hash(value, SEED),
+        _ if has_equal_legacy_hash(ty) => hash(value, SEED),
         Datum::Int(oid) if ty.is_oid() => hash_word(*oid as u32),
         Datum::Text(text) if ty == Type::Char => hash_word(text.bytes().next().unwrap_or(0).into()),
         Datum::Float(0.0) => SEED,

@@ -93,7 +93,7 @@ impl Tally {
                 .into_iter()
                 .find(|(own, _)| own == class)
                 .map_or_else(|| sum.clone(), |(_, value)| value.into());
-            accumulator.merge(&vec![(*count).into(), value].into())?;
+            accumulator.add_partial(*count, value)?;
         }
         accumulator.finish(&DefaultEnv)
     }

@@ -63,7 +63,7 @@ fn attributes_can_be_added_and_dropped() {
 }
 
 #[test]
-fn only_released_types_are_in_the_first_format() {
+fn later_types_are_not_in_the_first_format() {
     assert!(
         [Type::Jsonb, Type::Array(&Type::Text), Type::OidVector]
             .into_iter()

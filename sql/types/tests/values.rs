@@ -4,7 +4,8 @@
 use rand::prelude::*;
 use sql_types::codec::{decode_row, encode_key, encode_row, skip_value};
 use sql_types::{
-    Datum, DefaultEnv, Result, TimeZone, Type, parse_qualified_name, resolve_function, sqlstate,
+    Datum, DefaultEnv, Result, Tally, TimeZone, Type, parse_qualified_name, resolve_function,
+    sqlstate,
 };
 
 /// Valid inputs of each type, separated by `|`.
@@ -339,36 +340,27 @@ fn oversized_values_are_refused() {
 }
 
 #[test]
-fn merged_accumulators_equal_a_single_one() {
+fn merged_tallies_equal_one_accumulator() {
     for (name, ty) in [
         ("count", Type::Int8),
         ("avg", Type::Int8),
-        ("stddev", Type::Numeric),
-        ("var_pop", Type::Float8),
-        ("array_agg", Type::Text),
+        ("sum", Type::Numeric),
     ] {
-        let accumulate = |inputs: &[&str]| {
-            let mut accumulator = resolve_function(name, &[ty]).unwrap().accumulator();
-            inputs.iter().for_each(|text| {
-                accumulator
-                    .update(
-                        &[Datum::from_text(text, ty, &DefaultEnv).unwrap()],
-                        &DefaultEnv,
-                    )
-                    .unwrap()
-            });
-            accumulator
-        };
-        let mut merged = accumulate(&["1", "3"]);
-        merged
-            .merge(&accumulate(&[]).state())
-            .and(merged.merge(&accumulate(&["5", "11"]).state()))
-            .unwrap();
+        let function = resolve_function(name, &[ty]).unwrap();
+        let mut accumulator = function.accumulator();
+        let mut merged = Tally::default();
+        for inputs in [&["1", "3"][..], &[], &["5", "11"]] {
+            let mut tally = Tally::default();
+            for text in inputs {
+                let args = [Datum::from_text(text, ty, &DefaultEnv).unwrap()];
+                accumulator.update(&args, &DefaultEnv).unwrap();
+                tally.update(&function, &args, false).unwrap();
+            }
+            merged.merge(&function, tally).unwrap();
+        }
         assert_eq!(
-            merged.finish(&DefaultEnv).unwrap(),
-            accumulate(&["1", "3", "5", "11"])
-                .finish(&DefaultEnv)
-                .unwrap(),
+            merged.finish(&function).unwrap(),
+            accumulator.finish(&DefaultEnv).unwrap(),
             "{name}"
         );
     }

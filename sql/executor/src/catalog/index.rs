@@ -173,7 +173,7 @@ impl Catalog {
     }
 
     /// The types, routines and so on with a property, in order of creation.
-    pub fn objects_with(
+    pub(crate) fn objects_with(
         &self,
         property: &Property,
     ) -> impl Iterator<Item = &Arc<Object>> + use<'_> {

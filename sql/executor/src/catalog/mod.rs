@@ -421,7 +421,7 @@ impl Catalog {
 
     /// The role that owns the database. It differs from the first owner if that user was deleted
     /// and the name used again.
-    pub fn database_owner(&self) -> &str {
+    pub(crate) fn database_owner(&self) -> &str {
         self.objects
             .database()
             .map_or(&self.database.owner, |object| &object.owner)
@@ -512,7 +512,7 @@ impl Catalog {
     }
 
     /// Looks up a user relation by name.
-    pub fn table_named(&self, schema: &str, name: &str) -> Option<&Arc<Table>> {
+    pub(crate) fn table_named(&self, schema: &str, name: &str) -> Option<&Arc<Table>> {
         self.name_owner(schema, name)
             .filter(|table| table.name == name)
     }

@@ -10,7 +10,7 @@ use sql_planner::Expr;
 use sql_planner::binder::sort_key;
 use sql_planner::metadata::{Oid, Table};
 use sql_planner::objects::{Constant, PartitionBound, RangeLimit, Strategy};
-use sql_types::{Datum, Result, partition_hash, released_partition_hash};
+use sql_types::{Datum, Result, legacy_partition_hash, partition_hash};
 
 pub(crate) use self::order::KeyOrder;
 pub(crate) use self::pruning::Restriction;
@@ -111,7 +111,7 @@ impl Partitions {
                 let hash = if self.has_postgres_hash {
                     partition_hash(key, self.key.iter().map(|part| part.ty))
                 } else {
-                    released_partition_hash(key)
+                    legacy_partition_hash(key)
                 };
                 self.all
                     .iter()

@@ -146,14 +146,6 @@ impl Context {
         self.settings.identity.is_superuser
     }
 
-    /// Every run-time parameter with its value.
-    pub fn settings(&self) -> Vec<(String, String)> {
-        self.settings
-            .all()
-            .map(|(name, value)| (name.to_owned(), value.to_owned()))
-            .collect()
-    }
-
     /// The rows of `pg_settings`.
     pub fn parameter_descriptions(&self) -> Vec<crate::foundation::parameters::Description> {
         self.session().variables().settings.describe()

@@ -105,7 +105,7 @@ impl Session {
     }
 
     /// Rolls back the open transaction, if there is one.
-    pub async fn close(&mut self) {
+    pub(super) async fn close(&mut self) {
         if let Some(open) = self.open.take() {
             if self.scope.transaction.is_large() {
                 leave_io_thread().await;

@@ -162,7 +162,7 @@ pub trait Variables {
     fn hides_columns(&self) -> Option<bool>;
 }
 
-/// Knows only what is built in. The server resolves only type names with it, which defines nothing.
+/// Knows only what is built in. Only type names are resolved with it, which defines nothing.
 pub struct NoCatalog;
 
 impl Catalog for NoCatalog {

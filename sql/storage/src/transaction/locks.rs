@@ -94,24 +94,6 @@ impl Transaction {
         Ok(locked)
     }
 
-    /// Like [`Transaction::lock_keys`], but a transaction without a snapshot stays without one.
-    pub async fn lock_tables(
-        &self,
-        keys: &[Bytes],
-        mode: LockMode,
-        wait: LockWait,
-    ) -> Result<Vec<Locked>> {
-        let had_snapshot = self.state().catalog_version.is_some();
-        let locked = self.lock_keys(keys, mode, wait).await?;
-        // As in PostgreSQL, the first query after `LOCK TABLE` sees what the lock has waited for.
-        if !had_snapshot {
-            let mut state = self.state();
-            state.snapshot = 0;
-            state.catalog_version = None;
-        }
-        Ok(locked)
-    }
-
     /// Waits for each key in its own mode, in key order. Two such requests cannot deadlock with
     /// each other.
     pub async fn lock_each(&self, locks: BTreeMap<Bytes, LockMode>) -> Result<()> {

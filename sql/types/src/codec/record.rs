@@ -94,7 +94,7 @@ fn other_value(fields: &[Field]) -> Option<Datum> {
     shaped_array(fields)
 }
 
-pub(crate) fn citext_field(text: &Arc<str>) -> Field {
+fn citext_field(text: &Arc<str>) -> Field {
     Field {
         name: text.clone(),
         ty: Type::Text,
@@ -102,7 +102,7 @@ pub(crate) fn citext_field(text: &Arc<str>) -> Field {
     }
 }
 
-pub(crate) fn shaped_array_fields(array: &ShapedArray) -> [Field; 2] {
+fn shaped_array_fields(array: &ShapedArray) -> [Field; 2] {
     let items = Field {
         name: Arc::default(),
         ty: Type::AnyArray,
@@ -124,7 +124,7 @@ pub(super) fn shape(array: &ShapedArray) -> Datum {
 }
 
 /// The inverse of [`shaped_array_fields`].
-pub(crate) fn shaped_array(fields: &[Field]) -> Option<Datum> {
+fn shaped_array(fields: &[Field]) -> Option<Datum> {
     let [items, shape] = fields else {
         return None;
     };
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn citext_and_shaped_arrays_keep_their_released_form() {
+    fn citext_and_shaped_arrays_keep_their_stored_form() {
         let (value, bytes) = round_trip(&Datum::Citext("Né".into()));
         assert!(matches!(value, Datum::Citext(text) if &*text == "Né"));
         assert_eq!(bytes, "2814064ec3a93220066ec3a9");

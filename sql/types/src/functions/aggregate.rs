@@ -248,22 +248,10 @@ impl Accumulator {
         }
     }
 
-    /// Exports the state for [`Accumulator::merge`].
-    pub fn state(&self) -> Datum {
-        [&[self.count.into()], &self.partials[..]].concat().into()
-    }
-
-    /// Adds the rows of another accumulator of the same function.
-    pub fn merge(&mut self, state: &Datum) -> Result<()> {
-        let Some([Datum::Int(count), partials @ ..]) =
-            state.as_array().filter(|_| !self.function.is_ordered_set())
-        else {
-            return Err(self.function.misused());
-        };
+    /// Adds `count` rows whose values have been combined already.
+    pub(crate) fn add_partial(&mut self, count: i64, partial: Datum) -> Result<()> {
         self.count += count;
-        partials
-            .iter()
-            .try_for_each(|partial| self.push(partial.clone()))
+        self.push(partial)
     }
 
     /// Approximate bytes of memory.

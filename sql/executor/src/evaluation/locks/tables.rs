@@ -175,10 +175,7 @@ impl Scope {
             }
         }
 
-        let locked = context
-            .transaction()
-            .lock_tables_in(&keys, mode, wait)
-            .await?;
+        let locked = context.transaction().lock_tables(&keys, mode, wait).await?;
         for (key, locked) in keys.iter().zip(locked) {
             // A mirror never has a value. A missing record was dropped during the wait, and its
             // name may now mean another table.

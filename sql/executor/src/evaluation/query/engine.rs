@@ -17,46 +17,24 @@ pub trait QueryEngine: Send + Sync {
     /// Starts a query.
     async fn query(&self, query: &Query, context: &Arc<Context>) -> Result<RowStream>;
 
-    /// Describes the plan of a query, after running it if `analyze` is set.
-    async fn explain(
-        &self,
-        query: &Query,
-        context: &Arc<Context>,
-        analyze: bool,
-        verbose: bool,
-    ) -> Result<Vec<String>>;
-
-    /// Like [`Self::explain`] without running the query, as a tree.
-    async fn describe(&self, query: &Query, context: &Arc<Context>) -> Result<PlanNode> {
-        Ok(PlanNode::new(
-            &self.explain(query, context, false, false).await?.join("\n"),
-            Default::default(),
-            Vec::new(),
-        ))
-    }
+    /// The plan of a query, which is not run.
+    async fn describe(&self, query: &Query, context: &Arc<Context>) -> Result<PlanNode>;
 
     /// Like [`Self::query`], and measures the operators.
     async fn measure(
         &self,
         query: &Query,
         context: &Arc<Context>,
-    ) -> Result<(RowStream, PlanReport)> {
-        let plan = self.describe(query, context).await?;
-        Ok((self.query(query, context).await?, Box::new(|| Ok(plan))))
-    }
+    ) -> Result<(RowStream, PlanReport)>;
 
     /// Looks up a table of `pg_catalog` or `information_schema`.
     fn system_table(&self, schema: &str, name: &str) -> Option<Arc<Table>>;
 
     /// Looks up a system table that a stored view refers to.
-    fn system_table_by_oid(&self, _oid: Oid) -> Option<Arc<Table>> {
-        None
-    }
+    fn system_table_by_oid(&self, oid: Oid) -> Option<Arc<Table>>;
 
     /// All tables of one of those schemas.
-    fn system_tables(&self, _schema: &str) -> Vec<Arc<Table>> {
-        Vec::new()
-    }
+    fn system_tables(&self, schema: &str) -> Vec<Arc<Table>>;
 
     /// Evaluates a function that reads the catalog.
     fn call(&self, name: &str, args: &[Datum], context: &Context) -> Result<Datum>;

@@ -19,9 +19,8 @@ pub(crate) struct SharedResults(Mutex<BTreeMap<usize, SharedResult>>);
 
 struct SharedResult {
     /// Keeps its address from being reused.
-    subquery: Arc<Subquery>,
+    _subquery: Arc<Subquery>,
     rows: Arc<RowStore>,
-    is_exported: bool,
 }
 
 impl SharedResults {
@@ -29,16 +28,6 @@ impl SharedResults {
         let results = lock(&self.0);
         let result = results.get(&Arc::as_ptr(subquery).addr())?;
         Some(result.rows.clone())
-    }
-
-    /// The results that no earlier call has returned.
-    pub(crate) fn export(&self) -> Vec<(Arc<Subquery>, Arc<RowStore>)> {
-        let mut exported = Vec::new();
-        for result in lock(&self.0).values_mut().filter(|own| !own.is_exported) {
-            result.is_exported = true;
-            exported.push((result.subquery.clone(), result.rows.clone()));
-        }
-        exported
     }
 }
 
@@ -93,9 +82,8 @@ impl Context {
         let first = results
             .entry(Arc::as_ptr(subquery).addr())
             .or_insert_with(|| SharedResult {
-                subquery: subquery.clone(),
+                _subquery: subquery.clone(),
                 rows: Arc::new(store),
-                is_exported: false,
             });
         Ok(first.rows.clone())
     }

@@ -137,28 +137,6 @@ impl Scan {
     pub fn describe(&self) -> String {
         self.path.describe()
     }
-
-    /// Counts the committed keys in range, and applies statistics for the rest of the filter.
-    pub async fn estimated_rows(&self, context: &Context) -> Result<u64> {
-        let statistics = self.statistics(context).await?;
-        Ok(self
-            .estimate(self.extent(context, &statistics).await?, &statistics)
-            .rows as u64)
-    }
-
-    /// Whether an index would serve additional equalities on `columns`.
-    pub fn supports_lookup(&self, columns: &[usize]) -> bool {
-        let conditions = columns
-            .iter()
-            .map(|position| column_in(self.path.table(), *position, Vec::new()))
-            .chain(self.path.filter.clone());
-        AccessPath::new(
-            self.path.rules.clone(),
-            Some(Expr::and(conditions.collect::<Vec<_>>())),
-            [],
-        )
-        .searches_any(columns)
-    }
 }
 
 /// For the optimizer.

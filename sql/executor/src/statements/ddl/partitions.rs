@@ -7,7 +7,7 @@ use sql_planner::definition::{Purpose, move_columns, of_partition_bounds, own_co
 use sql_planner::metadata::{Column, Constraint, ConstraintKind, IndexValue, Oid, Table};
 use sql_planner::objects::{Constant, PartitionBound, RangeLimit, Strategy};
 use sql_syntax::ast::{self, Node};
-use sql_types::{Collation, Error, NO_TYPMOD, Result, Type, is_hashed_as_released};
+use sql_types::{Collation, Error, NO_TYPMOD, Result, Type, has_equal_legacy_hash};
 
 use super::{Editor, proofs};
 use crate::catalog::partitions::{KeyOrder, position_in};
@@ -108,7 +108,7 @@ impl Editor {
                 check_key_collation(strategy, bound.ty, declared.map_or_else(own, Ok)?)?;
             }
             collations.extend(declared.map(|collation| (keys.len(), collation)));
-            has_postgres_hash |= strategy == Strategy::Hash && !is_hashed_as_released(bound.ty);
+            has_postgres_hash |= strategy == Strategy::Hash && !has_equal_legacy_hash(bound.ty);
             keys.push(key);
         }
         self.update_options(oid, |options| {

@@ -76,8 +76,9 @@ impl Transaction {
         Ok(self.with_own_writes(keys, replies))
     }
 
-    /// Like [`Transaction::lock_tables`], in a table mode.
-    pub async fn lock_tables_in(
+    /// Like [`Transaction::lock_descriptors`], but a transaction without a snapshot stays without
+    /// one.
+    pub async fn lock_tables(
         &self,
         keys: &[Bytes],
         mode: TableMode,
@@ -85,6 +86,7 @@ impl Transaction {
     ) -> Result<Vec<Locked>> {
         let had_snapshot = self.state().catalog_version.is_some();
         let locked = self.lock_descriptors(keys, mode, wait).await?;
+        // As in PostgreSQL, the first query after `LOCK TABLE` sees what the lock has waited for.
         if !had_snapshot {
             let mut state = self.state();
             state.snapshot = 0;

@@ -5,7 +5,7 @@
 //! writer wins, and the statement fails.
 
 use super::request::{KeyReply, Policy};
-use super::{LockMode, LockWait, Locked};
+use super::{LockMode, LockWait};
 use crate::{Isolation, KeyRange, Transaction, View};
 use bytes::Bytes;
 use sql_types::{Error, Result, sqlstate};
@@ -22,13 +22,14 @@ pub struct LockedRow {
 
 impl Transaction {
     /// Like [`Transaction::lock_keys`]. Above READ COMMITTED, it fails if a row changed after the
-    /// snapshot.
-    pub async fn lock_rows(
+    /// snapshot. The simulations use it because their rows need not exist.
+    #[cfg(test)]
+    pub(crate) async fn lock_rows(
         &self,
         keys: &[Bytes],
         mode: LockMode,
         wait: LockWait,
-    ) -> Result<Vec<Locked>> {
+    ) -> Result<Vec<super::Locked>> {
         if self.isolation() == Isolation::ReadCommitted {
             return self.lock_keys(keys, mode, wait).await;
         }

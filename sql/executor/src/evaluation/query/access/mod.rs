@@ -253,23 +253,6 @@ impl AccessPath {
         )
     }
 
-    /// Whether every index is searched by equality on one of these columns.
-    pub(crate) fn searches_any(&self, columns: &[usize]) -> bool {
-        self.uses_index()
-            && self
-                .choice
-                .searches
-                .iter()
-                .zip(self.indexes())
-                .all(|(search, index)| {
-                    search.equal_parts().into_iter().any(|part| {
-                        index.definition.keys[part]
-                            .column()
-                            .is_some_and(|column| columns.contains(&column))
-                    })
-                })
-    }
-
     pub(crate) fn describe(&self) -> String {
         let names = Vec::from_iter(BTreeSet::from_iter(
             self.indexes().map(|index| index.definition.name.as_str()),
