@@ -47,7 +47,7 @@ pub use crate::evaluation::delegation::{Delegation, Scheme};
 pub use crate::evaluation::explain::{
     Estimate, Measurement, PlanNode, PlanReport, expr_text, sort_key_text,
 };
-pub use crate::evaluation::instance::{DatabaseCounters, Instance, Limits};
+pub use crate::evaluation::instance::{DatabaseCounters, Instance, InstanceConfig};
 pub use crate::evaluation::locks::rows::LockedVersion;
 pub use crate::evaluation::notifications::Notification;
 pub use crate::evaluation::query::engine::QueryEngine;

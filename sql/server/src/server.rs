@@ -7,9 +7,9 @@ use crate::Setup;
 use crate::shares::is_within_share;
 use crate::tls::Certificates;
 use sql_analytics::Analytics;
-use sql_executor::{Canceller, Instance, Limits, Login, Outcome, Session};
+use sql_executor::{Canceller, Instance, InstanceConfig, Login, Outcome, Session};
 use sql_storage::{Config, Identity, Storage};
-use sql_types::{Error, MemoryPool, Result, sqlstate};
+use sql_types::{Error, Locale, Result, sqlstate};
 use std::collections::HashMap;
 use std::io;
 use std::net::SocketAddr;
@@ -59,6 +59,32 @@ struct Metrics {
     deadlocks: AtomicU64,
 }
 
+fn instance_config(setup: &Setup) -> io::Result<InstanceConfig> {
+    let default_locale = Some(setup.locale.clone()).filter(|name| !name.is_empty());
+    if let Some(name) = &default_locale {
+        Locale::new(name, name, None)
+            .map_err(|error| io::Error::other(format!("sql-locale: {error}")))?;
+    }
+    let hosts = Vec::from_iter(
+        setup
+            .addresses
+            .iter()
+            .map(|address| address.ip().to_string()),
+    );
+    let port = setup.addresses.first().map_or(0, SocketAddr::port);
+    Ok(InstanceConfig {
+        statement_timeout_ms: setup.statement_timeout_s * 1000,
+        statement_memory_bytes: setup.query_memory_mib << 20,
+        total_memory_bytes: setup.memory_mib << 20,
+        default_locale,
+        presets: vec![
+            ("listen_addresses", hosts.join(",")),
+            ("max_connections", setup.connections_max.to_string()),
+            ("port", port.to_string()),
+        ],
+    })
+}
+
 impl Server {
     pub(crate) fn start(setup: Setup) -> io::Result<Arc<Server>> {
         let storage = Storage::new(Config {
@@ -66,38 +92,8 @@ impl Server {
             secret: setup.secret.clone(),
             is_replica_set: setup.is_replica_set,
         })?;
-        let limits = Limits {
-            statement_timeout_ms: setup.statement_timeout_s * 1000,
-            memory_bytes: setup.query_memory_mib << 20,
-        };
         let analytics = Arc::new(Analytics::new());
-        let instance = Instance::with_pool(
-            storage.clone(),
-            analytics.clone(),
-            limits,
-            MemoryPool::new(setup.memory_mib << 20),
-        );
-        let hosts = Vec::from_iter(
-            setup
-                .addresses
-                .iter()
-                .map(|address| address.ip().to_string()),
-        );
-        instance
-            .configure_locale(&setup.locale)
-            .map_err(|error| std::io::Error::other(format!("sql-locale: {error}")))?;
-        instance.describe_server(vec![
-            ("listen_addresses", hosts.join(",")),
-            ("max_connections", setup.connections_max.to_string()),
-            (
-                "port",
-                setup
-                    .addresses
-                    .first()
-                    .map_or(0, |address| address.port())
-                    .to_string(),
-            ),
-        ]);
+        let instance = Instance::new(storage.clone(), analytics.clone(), instance_config(&setup)?);
         analytics.start_worker(&instance)?;
         let (reports, queued_reports) = Reports::new();
         let server = Arc::new(Server {

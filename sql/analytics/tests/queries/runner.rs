@@ -6,7 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sql_analytics::Analytics;
-use sql_executor::{Field, Instance, Limits, Login, Outcome, Rows, Session, with_offloading};
+use sql_executor::{
+    Field, Instance, InstanceConfig, Login, Outcome, Rows, Session, with_offloading,
+};
 use sql_storage::Storage;
 use sql_types::{Datum, Env, Error, Type};
 use tokio::task::JoinHandle;
@@ -17,9 +19,12 @@ use crate::format::{Action, Record, SEPARATOR};
 
 /// Only a statement that hangs takes this long.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(120);
-pub(crate) const LIMITS: Limits = Limits {
+pub(crate) const CONFIG: InstanceConfig = InstanceConfig {
     statement_timeout_ms: 0,
-    memory_bytes: 1 << 30,
+    statement_memory_bytes: 1 << 30,
+    total_memory_bytes: usize::MAX / 2,
+    default_locale: None,
+    presets: Vec::new(),
 };
 
 /// What a query has shown, up to its error if it has one.
@@ -46,7 +51,7 @@ impl Runner {
         let engine = Engine::start();
         let storage = Storage::new(engine.config()).unwrap();
         let analytics = Arc::new(Analytics::new());
-        let instance = Instance::new(storage, analytics.clone(), LIMITS);
+        let instance = Instance::new(storage, analytics.clone(), CONFIG);
         analytics.start_worker(&instance).unwrap();
         Runner {
             engine,

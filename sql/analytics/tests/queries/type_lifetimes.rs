@@ -5,12 +5,12 @@
 use std::sync::{Arc, Weak};
 
 use sql_analytics::Analytics;
-use sql_executor::{Instance, Limits, Outcome, Session};
+use sql_executor::{Instance, InstanceConfig, Outcome, Session};
 use sql_storage::Storage;
 use sql_types::{Result, sqlstate};
 
 use crate::engine::Engine;
-use crate::runner::{LIMITS, login};
+use crate::runner::{CONFIG, login};
 use crate::with_sessions;
 
 /// A task of a finished query may end a little later, and holds the query's types until then.
@@ -18,9 +18,9 @@ const ATTEMPTS: usize = 1000;
 
 type Definition = Weak<dyn Send + Sync>;
 
-fn start(limits: Limits) -> Arc<Instance> {
+fn start(config: InstanceConfig) -> Arc<Instance> {
     let storage = Storage::new(Engine::start().config()).unwrap();
-    Instance::new(storage, Arc::new(Analytics::new()), limits)
+    Instance::new(storage, Arc::new(Analytics::new()), config)
 }
 
 async fn connect(instance: &Arc<Instance>, process_id: i32) -> Session {
@@ -77,7 +77,7 @@ fn record_query(column: &str) -> String {
 #[test]
 fn a_finished_statement_keeps_nothing() {
     with_sessions(async {
-        let mut session = connect(&start(LIMITS), 1).await;
+        let mut session = connect(&start(CONFIG), 1).await;
         let record = definition_of(&mut session, &record_query("finished")).await;
         assert!(is_freed(&mut session, &record).await);
 
@@ -90,7 +90,7 @@ fn a_finished_statement_keeps_nothing() {
 #[test]
 fn prepared_statements_and_cursors_keep_their_types_until_they_are_closed() {
     with_sessions(async {
-        let mut session = connect(&start(LIMITS), 1).await;
+        let mut session = connect(&start(CONFIG), 1).await;
         let cases = [
             ("PREPARE p AS", "EXECUTE p", "DEALLOCATE p"),
             ("DECLARE h CURSOR WITH HOLD FOR", "FETCH h", "CLOSE h"),
@@ -109,7 +109,7 @@ fn prepared_statements_and_cursors_keep_their_types_until_they_are_closed() {
 #[test]
 fn a_held_cursor_does_not_keep_the_types_of_later_statements() {
     with_sessions(async {
-        let mut session = connect(&start(LIMITS), 1).await;
+        let mut session = connect(&start(CONFIG), 1).await;
         run(&mut session, "DECLARE h CURSOR WITH HOLD FOR SELECT 1")
             .await
             .unwrap();
@@ -121,7 +121,7 @@ fn a_held_cursor_does_not_keep_the_types_of_later_statements() {
 #[test]
 fn a_catalog_keeps_only_the_present_types() {
     with_sessions(async {
-        let mut session = connect(&start(LIMITS), 1).await;
+        let mut session = connect(&start(CONFIG), 1).await;
         let create = "CREATE TYPE aging AS ENUM ('a'); CREATE TABLE aged (x aging)";
         run(&mut session, create).await.unwrap();
         let changes = ["ALTER TYPE aging ADD VALUE 'b'", "DROP TABLE aged"];
@@ -144,7 +144,7 @@ fn a_catalog_keeps_only_the_present_types() {
 #[test]
 fn an_ended_session_keeps_nothing() {
     with_sessions(async {
-        let instance = start(LIMITS);
+        let instance = start(CONFIG);
         let mut session = connect(&instance, 1).await;
         let sql = format!("PREPARE p AS {}; EXECUTE p", record_query("ended"));
         let record = definition_of(&mut session, &sql).await;
@@ -157,11 +157,11 @@ fn an_ended_session_keeps_nothing() {
 #[test]
 fn a_statement_that_defines_types_without_end_fails_alone() {
     with_sessions(async {
-        let limits = Limits {
-            memory_bytes: 1 << 20,
-            ..LIMITS
+        let config = InstanceConfig {
+            statement_memory_bytes: 1 << 20,
+            ..CONFIG
         };
-        let mut session = connect(&start(limits), 1).await;
+        let mut session = connect(&start(config), 1).await;
         let endless = "DO $$ BEGIN FOR i IN 1..10000 LOOP EXECUTE format(
             'SELECT 1 FROM json_to_record(NULL) AS t(%s)',
             (SELECT string_agg(format('%I int', repeat(chr(127), 50) || i || '_' || n), ',')
@@ -178,7 +178,7 @@ fn a_statement_that_defines_types_without_end_fails_alone() {
 #[test]
 fn a_statement_prepared_for_a_recreated_type_asks_to_be_prepared_again() {
     with_sessions(async {
-        let mut session = connect(&start(LIMITS), 1).await;
+        let mut session = connect(&start(CONFIG), 1).await;
         let create = "CREATE TYPE reborn AS ENUM ('a'); CREATE TABLE heir (x reborn)";
         let prepare = "PREPARE p AS INSERT INTO heir VALUES ($1)";
         for sql in [create, prepare, "DROP TABLE heir; DROP TYPE reborn", create] {

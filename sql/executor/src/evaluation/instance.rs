@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex, OnceLock, Weak};
+use std::sync::{Arc, Mutex, Weak};
 
 use sql_planner::metadata::{Database, Oid, Table};
 use sql_storage::{Storage, Transaction};
@@ -27,13 +27,19 @@ use crate::foundation::offload::leave_io_thread;
 /// load all of it.
 const IDLE_CATALOGS_MAX: usize = 16;
 
-/// Resource limits of a statement.
-#[derive(Clone, Copy, Debug)]
-pub struct Limits {
+/// The settings of an [`Instance`].
+#[derive(Clone, Debug)]
+pub struct InstanceConfig {
     /// The default of `statement_timeout`; 0 disables it.
     pub statement_timeout_ms: u64,
     /// The memory available for rows that a statement holds at once.
-    pub memory_bytes: usize,
+    pub statement_memory_bytes: usize,
+    /// The same for all sessions together.
+    pub total_memory_bytes: usize,
+    /// The name of the locale of new databases.
+    pub default_locale: Option<String>,
+    /// The values of the read-only parameters that describe this server, such as `port`.
+    pub presets: Vec<(&'static str, String)>,
 }
 
 /// One SQL server process.
@@ -41,7 +47,7 @@ pub struct Instance {
     pub(crate) storage: Storage,
     pub(crate) engine: Arc<dyn QueryEngine>,
     pub(crate) callbacks: Callbacks,
-    pub(crate) limits: Limits,
+    pub(crate) config: InstanceConfig,
     pub(crate) pool: Arc<MemoryPool>,
     /// The most recently opened come last.
     open: Mutex<Vec<KnownDatabase>>,
@@ -50,12 +56,9 @@ pub struct Instance {
     pub(crate) start_time: i64,
     pub(crate) samples: Samples,
     pub(crate) graphs: Graphs,
-    pub(super) default_locale: OnceLock<String>,
     pub(crate) statements: Mutex<Statements>,
     pub(crate) advisor: Mutex<Advisor>,
     pub(crate) custom_metrics: PendingMetrics,
-    /// The values of the read-only parameters that describe this server.
-    pub(crate) presets: OnceLock<Vec<(&'static str, String)>>,
     /// By database.
     pub(crate) counters: Mutex<BTreeMap<Oid, Arc<DatabaseCounters>>>,
 }
@@ -102,15 +105,14 @@ impl Instance {
         storage: Storage,
         engine: Arc<dyn QueryEngine>,
         callbacks: Callbacks,
-        limits: Limits,
-        pool: Arc<MemoryPool>,
+        config: InstanceConfig,
     ) -> Arc<Self> {
         Arc::new(Self {
             storage,
             engine,
             callbacks,
-            limits,
-            pool,
+            pool: MemoryPool::new(config.total_memory_bytes),
+            config,
             open: Mutex::default(),
             sessions: Mutex::default(),
             start_time: sql_types::now(),
@@ -118,16 +120,9 @@ impl Instance {
             advisor: Mutex::default(),
             samples: Samples::default(),
             graphs: Graphs::default(),
-            default_locale: OnceLock::new(),
             custom_metrics: PendingMetrics::default(),
-            presets: OnceLock::new(),
             counters: Mutex::default(),
         })
-    }
-
-    /// Gives values to read-only parameters such as `port`. Only the first call has an effect.
-    pub fn describe_server(&self, presets: Vec<(&'static str, String)>) {
-        _ = self.presets.set(presets);
     }
 
     /// Passes the metrics that WebAssembly functions have reported since the last call to the

@@ -16,15 +16,6 @@ pub(super) fn locale_key(database: Oid) -> Bytes {
 }
 
 impl Instance {
-    /// Names the locale of new databases, unless the name is empty. Only the first call counts.
-    pub fn configure_locale(&self, name: &str) -> Result<()> {
-        if !name.is_empty() {
-            Locale::new(name, name, None)?;
-            _ = self.default_locale.set(name.to_owned());
-        }
-        Ok(())
-    }
-
     pub(crate) async fn locale(&self, database: Oid) -> Result<Locale> {
         let transaction = self.directory();
         let mut values = transaction
@@ -100,7 +91,7 @@ impl Instance {
         database: Oid,
         options: &LocaleOptions,
     ) -> Result<Locale> {
-        let configured = self.default_locale.get().map(String::as_str);
+        let configured = self.config.default_locale.as_deref();
         let locale = Locale::new(
             options.collate.as_deref().or(configured).unwrap_or("C"),
             options.ctype.as_deref().or(configured).unwrap_or("C.UTF-8"),

@@ -48,7 +48,7 @@ impl Scope {
     ) -> Self {
         let memory = instance
             .pool
-            .memory(&user.name, instance.limits.memory_bytes);
+            .memory(&user.name, instance.config.statement_memory_bytes);
         let catalog = lock(&database.catalog).clone();
         let canceller = Canceller::default();
         let now = sql_types::now();

@@ -167,8 +167,8 @@ impl Session {
             options,
             ..
         } = login;
-        let presets = instance.presets.get().map_or(&[][..], Vec::as_slice);
-        let mut settings = Settings::new(&user, instance.limits.statement_timeout_ms, presets)?
+        let config = &instance.config;
+        let mut settings = Settings::new(&user, config.statement_timeout_ms, &config.presets)?
             .with_startup_values(defaults, &options)?;
         settings.describe_locale(lock(&database.catalog).locale())?;
         let transaction = database.store.begin(Isolation::ReadCommitted);
