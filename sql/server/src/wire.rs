@@ -226,7 +226,7 @@ impl Wire {
         let fields = b"SVCMDHPWstcn"
             .iter()
             .zip(required.into_iter().chain(optional.map(Option::as_deref)))
-            .chain([(&b'R', error.routine())]);
+            .chain([(&b'R', error.routine.as_deref())]);
         let shorten =
             |text: &str| text[..text.floor_char_boundary(ERROR_FIELD_BYTES_MAX)].replace('\0', " ");
         let fields = fields

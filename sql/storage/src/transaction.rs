@@ -40,7 +40,7 @@ use crate::{Database, KeyRange, Place, SortedRows, lock};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use program::assumptions::{Assumptions, Drawn};
-use sql_types::{Error, Memory, Result, sqlstate};
+use sql_types::{Error, Memory, Restart, Result, sqlstate};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -50,7 +50,6 @@ pub(crate) const BATCH_KEYS_MAX: usize = 512;
 /// A larger page or lock request would delay the point reads of other sessions on the shared
 /// connection.
 const PIPELINED_KEYS_MAX: usize = 64;
-const STALE_CATALOG: &str = "could not serialize access due to a concurrent schema change";
 
 /// Whether a table, given by its descriptor's key, can be used as the snapshot defines it.
 type GuardCheck = Arc<dyn Fn(Bytes) -> BoxFuture<'static, Result<bool>> + Send + Sync>;
@@ -69,11 +68,11 @@ pub enum Isolation {
 
 /// Whether the statement must be planned again; see [`Transaction::expect_catalog`].
 pub fn is_stale_catalog(error: &Error) -> bool {
-    error.code == sqlstate::SERIALIZATION_FAILURE && error.message == STALE_CATALOG
+    error.restart() == Some(Restart::StaleCatalog)
 }
 
 fn stale_catalog() -> Error {
-    Error::new(sqlstate::SERIALIZATION_FAILURE, STALE_CATALOG)
+    Restart::StaleCatalog.into()
 }
 
 /// How many keys a transaction has read or locked in the engine, and how many it has written.

@@ -3,6 +3,8 @@
 use std::fmt::Display;
 use std::ops::{Deref, DerefMut};
 
+use serde::{Deserialize, Serialize};
+
 use crate::sqlstate;
 
 /// The result of a SQL operation.
@@ -17,7 +19,37 @@ pub struct Error(Box<Details>);
 struct Details {
     fields: ErrorFields,
     is_missing_feature: bool,
-    routine: Option<&'static str>,
+    restart: Option<Restart>,
+}
+
+/// Why a statement must start again. A client sees it as a serialization failure, and only if the
+/// server cannot do that itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Restart {
+    /// It was planned with another catalog than that of its snapshot, or has assumed something
+    /// that does not hold.
+    StaleCatalog,
+    /// It has met a concurrent change to a row or definition, and needs a new snapshot.
+    ConcurrentChange,
+    /// The description that was prepared for the client is outdated, and must be withdrawn.
+    OutdatedDescription,
+}
+
+impl From<Restart> for Error {
+    fn from(restart: Restart) -> Self {
+        let message = match restart {
+            Restart::StaleCatalog => "could not serialize access due to a concurrent schema change",
+            Restart::ConcurrentChange => {
+                "could not serialize access because what the statement uses kept changing"
+            }
+            Restart::OutdatedDescription => {
+                "the definitions changed while the statement was being prepared"
+            }
+        };
+        let mut error = Self::new(sqlstate::SERIALIZATION_FAILURE, message);
+        error.0.restart = Some(restart);
+        error
+    }
 }
 
 /// The fields of an `ErrorResponse` message.
@@ -43,6 +75,8 @@ pub struct ErrorFields {
     pub column: Option<String>,
     /// The violated constraint.
     pub constraint: Option<String>,
+    /// The function that raises this error in PostgreSQL, for drivers that test for it.
+    pub routine: Option<String>,
 }
 
 macro_rules! setters {
@@ -66,7 +100,7 @@ impl Error {
         Self(Box::new(Details {
             fields,
             is_missing_feature: false,
-            routine: None,
+            restart: None,
         }))
     }
 
@@ -86,15 +120,9 @@ impl Error {
         self.0.is_missing_feature
     }
 
-    /// Names the function that raises this error in PostgreSQL, for drivers that test for it.
-    pub fn with_routine(mut self, routine: &'static str) -> Self {
-        self.0.routine = Some(routine);
-        self
-    }
-
-    /// See [`Self::with_routine`].
-    pub fn routine(&self) -> Option<&'static str> {
-        self.0.routine
+    /// Set if it was made from a [`Restart`]. An error that a user raises never is.
+    pub fn restart(&self) -> Option<Restart> {
+        self.0.restart
     }
 
     /// Reports a bug in the server.
@@ -117,7 +145,7 @@ impl Error {
         self
     }
 
-    setters!(with_detail detail, with_hint hint, with_context context);
+    setters!(with_detail detail, with_hint hint, with_context context, with_routine routine);
     setters!(with_schema schema, with_table table, with_column column, with_constraint constraint);
 }
 

@@ -51,7 +51,7 @@ pub use crate::charset::Charset;
 pub use crate::datetime::{DateStyle, Interval, IntervalStyle, TimeZone, now};
 pub use crate::datum::{Datum, Field};
 pub use crate::env::{DefaultEnv, Env, OutputStyle, sort_interruptibly};
-pub use crate::error::{Error, ErrorFields, Result};
+pub use crate::error::{Error, ErrorFields, Restart, Result};
 pub use crate::functions::{
     ANY_OID, Accumulator, EXTENSIONS, FrameExclusion, Function, FunctionKind, Partial, Resolution,
     Rows, SPREAD_CALL, Signature, Volatility, choose_user_operator, extension_signatures,

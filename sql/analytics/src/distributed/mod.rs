@@ -14,7 +14,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
 use datafusion_common::DataFusionError;
-use sql_types::{Error, sqlstate};
+use sql_types::{Error, Restart, sqlstate};
 
 pub(crate) use self::coordinator::collect;
 pub use self::worker::QUERY_TASKS_MAX;
@@ -23,7 +23,7 @@ use crate::error::Failure;
 
 /// Plans name functions by their position in a table, so all nodes of a query must have the same
 /// release. The suffix separates builds between releases whose stages or reports differ.
-const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), "+3");
+const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), "+4");
 
 /// What the distributed queries of a process share.
 #[derive(Default)]
@@ -53,9 +53,14 @@ fn unavailable(cause: impl Display) -> Failure {
 
 /// Only text crosses the network.
 fn encode_error(Failure(error): Failure) -> DataFusionError {
-    DataFusionError::Execution(
-        serde_json::json!([error.code, error.message, error.detail, error.hint]).to_string(),
-    )
+    let fields = serde_json::json!([
+        error.code,
+        error.message,
+        error.detail,
+        error.hint,
+        error.restart()
+    ]);
+    DataFusionError::Execution(fields.to_string())
 }
 
 /// `None` for an error of the library or its transport.
@@ -63,8 +68,12 @@ fn sql_error(error: &DataFusionError) -> Option<Failure> {
     let DataFusionError::Execution(text) = error.find_root() else {
         return None;
     };
-    let (code, message, detail, hint): (String, String, _, _) = serde_json::from_str(text).ok()?;
-    let mut error = Error::new(sqlstate::lookup(&code)?, message);
+    let (code, message, detail, hint, restart): (String, String, _, _, Option<Restart>) =
+        serde_json::from_str(text).ok()?;
+    let mut error = match restart {
+        Some(restart) => restart.into(),
+        None => Error::new(sqlstate::lookup(&code)?, message),
+    };
     error.detail = detail;
     error.hint = hint;
     Some(error.into())
@@ -90,4 +99,18 @@ fn with_group_name(group: &str, error: DataFusionError) -> DataFusionError {
             }
         }),
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_restart_crosses_the_network_by_type_and_not_by_wording() {
+        let sent = |error: Error| decode_error(encode_error(error.into())).0;
+        let restart = Error::from(Restart::StaleCatalog);
+        let lookalike = Error::new(restart.code, restart.message.clone());
+        assert_eq!(sent(restart.clone()), restart);
+        assert_eq!(sent(lookalike).restart(), None);
+    }
 }

@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 use sql_planner::metadata::Oid;
 use sql_storage::is_stale_catalog;
-use sql_types::{Error, sqlstate};
+use sql_types::{Error, Restart, sqlstate};
 
 use super::Scope;
 use super::locks::advisory::LockCounts;
@@ -28,9 +28,6 @@ use super::session_state::{Mark, Variables};
 
 /// Per statement. After that, the client gets the error of the last attempt.
 pub(crate) const RESTARTS_MAX: usize = 1000;
-
-const RESTART_MESSAGE: &str =
-    "could not serialize access because what the statement uses kept changing";
 
 /// The session state that a statement must find again when it is restarted.
 ///
@@ -96,7 +93,7 @@ impl Scope {
 
 /// Asks the session to undo the statement and run it on a new snapshot.
 pub(crate) fn restart() -> Error {
-    error!(SERIALIZATION_FAILURE, "{RESTART_MESSAGE}")
+    Restart::ConcurrentChange.into()
 }
 
 /// Turns a request for a restart into a plain error, for a query of which some rows have been used
@@ -113,10 +110,10 @@ pub(crate) fn without_restart(error: Error) -> Error {
 }
 
 pub(crate) fn asks_for_restart(error: &Error) -> bool {
-    // The error may come from another node's stage, which sends only what a client would get.
-    let is_restart =
-        error.code == sqlstate::SERIALIZATION_FAILURE && error.message == RESTART_MESSAGE;
-    is_restart || is_stale_catalog(error)
+    matches!(
+        error.restart(),
+        Some(Restart::StaleCatalog | Restart::ConcurrentChange)
+    )
 }
 
 /// Whether the statement might have succeeded with newer definitions.

@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::sync::{Arc, Mutex};
 
-use sql_types::{Datum, Error, Result, Type, TypeArena, sqlstate};
+use sql_types::{Datum, Error, Restart, Result, Type, TypeArena, sqlstate};
 
 use super::Session;
 use super::parsing::{Text, parse_one};
@@ -90,17 +90,11 @@ impl Prepared {
     }
 }
 
-const OUTDATED_DESCRIPTION: &str = "the definitions changed while the statement was being prepared";
-
 impl Session {
     /// See [`Session::prepare_unchecked`].
     pub fn is_outdated_description(error: &Error) -> bool {
-        error.code == sqlstate::SERIALIZATION_FAILURE && error.message == OUTDATED_DESCRIPTION
+        error.restart() == Some(Restart::OutdatedDescription)
     }
-}
-
-pub(super) fn outdated_description() -> Error {
-    Error::new(sqlstate::SERIALIZATION_FAILURE, OUTDATED_DESCRIPTION)
 }
 
 /// Where the parameter values of an execution come from.

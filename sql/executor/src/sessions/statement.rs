@@ -12,9 +12,8 @@ use sql_planner::AccessKind;
 use sql_planner::binder::bind_scalar;
 use sql_storage::{Assuming, Isolation};
 use sql_syntax::ast::Node;
-use sql_types::{Error, NO_TYPMOD, Result, Type};
+use sql_types::{Error, NO_TYPMOD, Restart, Result, Type};
 
-use super::prepared::outdated_description;
 use super::{Arguments, Login, Prepared, Session, Source};
 use crate::evaluation::restart::{RESTARTS_MAX, RestartPoint, without_restart};
 use crate::evaluation::session_state::Status;
@@ -157,7 +156,7 @@ impl Session {
             start.restore(&mut self.scope.session.variables());
             restarts += 1;
             if self.has_unchecked_description && source.cached_plan(&self.scope).is_none() {
-                return Err(outdated_description());
+                return Err(Restart::OutdatedDescription.into());
             }
         }
     }
