@@ -103,11 +103,9 @@ fn read_certificates(path: &str) -> Result<Vec<CertificateDer<'static>>, Box<dyn
     Ok(CertificateDer::pem_slice_iter(&pem).collect::<Result<_, _>>()?)
 }
 
-/// A byte order mark would hide the file's first section from the parser.
+/// Decoding removes a byte order mark, which would hide the file's first section from the parser.
 fn read_pem(path: &str) -> Result<Vec<u8>, String> {
-    let text = std::fs::read(path).map_err(|error| format!("{path}: {error}"))?;
-    Ok(text
-        .strip_prefix("\u{feff}".as_bytes())
-        .unwrap_or(&text)
-        .to_vec())
+    let bytes = std::fs::read(path).map_err(|error| format!("{path}: {error}"))?;
+    let (text, ..) = encoding_rs::UTF_8.decode(&bytes);
+    Ok(text.into_owned().into_bytes())
 }

@@ -2,6 +2,7 @@
 //! encoding and the framing.
 
 use bytes::{Buf, Bytes, BytesMut};
+use core::fmt::NumBuffer;
 use sql_types::{Error, Result};
 use std::io;
 use wire::ArgList;
@@ -34,8 +35,8 @@ impl Args {
         self
     }
 
-    pub(crate) fn number(self, number: impl itoa::Integer) -> Args {
-        self.arg(itoa::Buffer::new().format(number))
+    pub(crate) fn number(self, number: impl Integer) -> Args {
+        number.append_to(self)
     }
 
     pub(crate) fn flag(self, flag: bool) -> Args {
@@ -55,6 +56,23 @@ impl Args {
         self.0.request().into()
     }
 }
+
+/// An argument in decimal digits. The trait behind `format_into` cannot be named as a bound.
+pub(crate) trait Integer {
+    fn append_to(self, args: Args) -> Args;
+}
+
+macro_rules! integers {
+    ($($ty:ty),*) => {$(
+        impl Integer for $ty {
+            fn append_to(self, args: Args) -> Args {
+                args.arg(self.format_into(&mut NumBuffer::new()))
+            }
+        }
+    )*};
+}
+
+integers!(u16, u32, u64, usize, i64);
 
 /// Appends a string with its 32-bit length.
 pub(crate) fn pack(out: &mut Vec<u8>, bytes: &[u8]) {

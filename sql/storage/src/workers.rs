@@ -49,7 +49,7 @@ fn hello(token: &str, version: &str) -> String {
 
 async fn expect_ready(stream: &mut UnixStream) -> io::Result<()> {
     let is_ready = stream.read_u8().await.is_ok_and(|byte| byte == READY);
-    is_ready.then_some(()).ok_or_else(|| {
+    is_ready.ok_or_else(|| {
         io::Error::other("a group's leader has changed, or runs no SQL process of this version")
     })
 }
@@ -57,7 +57,6 @@ async fn expect_ready(stream: &mut UnixStream) -> io::Result<()> {
 /// Any local user can bind or connect to an abstract socket.
 fn check_user(stream: &UnixStream) -> io::Result<()> {
     (stream.peer_cred()?.uid() == rustix::process::geteuid().as_raw())
-        .then_some(())
         .ok_or(io::ErrorKind::PermissionDenied.into())
 }
 

@@ -7,7 +7,7 @@ use crate::{Datum, Result, Type};
 pub(crate) fn parse(text: &str) -> Result<Datum> {
     let (digits, width, base) = match text.strip_prefix(['x', 'X']) {
         Some(digits) => (digits, 4, "hexadecimal"),
-        None => (text.strip_prefix(['b', 'B']).unwrap_or(text), 1, "binary"),
+        None => (text.trim_prefix(['b', 'B']), 1, "binary"),
     };
     let read = |digit: char| {
         digit.to_digit(1 << width).ok_or_else(|| {

@@ -128,7 +128,7 @@ fn invert(bytes: &mut [u8]) {
 }
 
 fn int_key(value: i64, out: &mut Vec<u8>) {
-    let length = 8 - (value.max(!value).leading_zeros() / 8) as u8;
+    let length = value.max(!value).cast_unsigned().bit_width().div_ceil(8) as u8;
     out.push(if value < 0 {
         KEY_INT_ZERO - 1 - length
     } else {
@@ -268,6 +268,8 @@ pub fn encode_value(value: &Datum, out: &mut Vec<u8>) {
     }
 }
 
+/// Zigzag LEB128. `integer-encoding` writes the same bytes, but through a buffer, which takes over
+/// twice as long.
 fn put_varint(value: i64, out: &mut Vec<u8>) {
     let mut rest = ((value << 1) ^ (value >> 63)) as u64;
     while rest >= 0x80 {

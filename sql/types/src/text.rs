@@ -431,10 +431,7 @@ pub(crate) fn unescape_bytes(text: &str) -> Result<Vec<u8>> {
 
 /// A hyphen may follow any group of four digits.
 fn parse_uuid(text: &str) -> Option<[u8; 16]> {
-    let text = text
-        .strip_prefix('{')
-        .and_then(|rest| rest.strip_suffix('}'))
-        .unwrap_or(text);
+    let text = text.strip_circumfix('{', '}').unwrap_or(text);
     let is_grouped = text
         .split('-')
         .all(|group| !group.is_empty() && group.len().is_multiple_of(4));

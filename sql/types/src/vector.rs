@@ -128,10 +128,7 @@ pub(crate) fn build(elements: impl IntoIterator<Item = f32>) -> Result<Datum> {
 
 fn parse(text: &str, ty: Type) -> Result<Datum> {
     let invalid = || invalid_input(ty, text);
-    let inner = text
-        .trim_ascii()
-        .strip_prefix('[')
-        .and_then(|rest| rest.strip_suffix(']'));
+    let inner = text.trim_ascii().strip_circumfix('[', ']');
     let inner = inner.ok_or_else(invalid)?.trim_ascii();
     let items = inner
         .split(',')

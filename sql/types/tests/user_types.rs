@@ -1,6 +1,7 @@
 //! Stored values of enums and composite types keep their meaning when the type is altered, and a
 //! definition lives as long as an arena keeps it.
 
+use std::assert_matches;
 use std::sync::Arc;
 
 use sql_types::{Attribute, Datum, DefaultEnv, NO_TYPMOD, Type, TypeArena, UserKind};
@@ -145,7 +146,7 @@ fn a_released_partition_bound_that_decodes_as_citext_is_a_row() {
     // The row ('a') of that type, as 0.2.0 encoded it.
     let released = [0x28, 0x0c, 0x02, b'a', 0x32, 0x20, 0x02, b'a'];
     let decoded = sql_types::codec::decode_value(&mut &released[..]).unwrap();
-    assert!(matches!(decoded, Datum::Citext(_)));
+    assert_matches!(decoded, Datum::Citext(_));
     let bound = ty.restore(&ty.to_stored(&decoded));
     assert_eq!(bound.to_text(ty, &DefaultEnv), "(a)");
 }

@@ -200,8 +200,7 @@ fn take_name(text: &mut &str, stop: char) -> String {
         })
         .unwrap_or((text, ""));
     *text = rest;
-    name.strip_prefix('"')
-        .and_then(|name| name.strip_suffix('"'))
+    name.strip_circumfix('"', '"')
         .unwrap_or(name)
         .replace("\"\"", "\"")
 }

@@ -28,10 +28,7 @@ pub(super) fn like(
         let [prefix, .., suffix] = parts[..] else {
             return text == pattern;
         };
-        let rest = text
-            .strip_prefix(prefix)
-            .and_then(|rest| rest.strip_suffix(suffix))
-            .map(str::as_bytes);
+        let rest = text.strip_circumfix(prefix, suffix).map(str::as_bytes);
         rest.and_then(|rest| {
             inner.iter().try_fold(rest, |rest, part| {
                 Some(&rest[part.find(rest)? + part.needle().len()..])

@@ -182,7 +182,7 @@ fn commented_parent(sql: &str) -> Option<&str> {
     let comments = trailing.into_iter().chain(leading);
     let mut pairs = comments.flat_map(|comment| comment.split(','));
     let quoted = pairs.find_map(|pair| pair.trim_ascii().strip_prefix("traceparent="))?;
-    let parent = quoted.strip_prefix('\'')?.strip_suffix('\'')?;
+    let parent = quoted.strip_circumfix('\'', '\'')?;
     let flags = parent.get(TRACEPARENT_BYTES - 2..TRACEPARENT_BYTES)?;
     let is_sampled = u8::from_str_radix(flags, 16).is_ok_and(|flags| flags & 1 == 1);
     is_sampled.then_some(parent)

@@ -83,6 +83,8 @@ pub fn encode_scaled_key(digits: i64, scale: u8, out: &mut Vec<u8>) {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::super::{encode_value, numeric_key};
     use super::*;
     use crate::Numeric;
@@ -113,10 +115,10 @@ mod tests {
             encode_scaled_key(digits, scale, &mut key);
             assert_eq!(key, expected, "{number}");
             encode_value(&number.into(), &mut row);
-            assert!(matches!(
+            assert_matches!(
                 take_borrowed(&mut &row[..]),
                 Some(Borrowed::Scaled(a, b)) if (a, b) == (digits, scale)
-            ));
+            );
         }
     }
 }

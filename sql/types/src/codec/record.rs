@@ -1,7 +1,6 @@
 //! The values that the row format stores as a list of fields.
 //!
-//! Release 0.2.0 stored two kinds of value under the tag of a row value. Its tables must open, and
-//! its nodes read what this release writes, so both keep that form:
+//! Two other kinds of value are stored under the tag of a row value:
 //!
 //! | Value | Fields |
 //! | --- | --- |
@@ -23,8 +22,7 @@ use crate::{Datum, Field, Type};
 /// Marks a row whose fields would otherwise be read as another value.
 ///
 /// A list begins with the length of the first name, as a varint. For such a row, that varint gets
-/// one byte more than it needs: a final zero, which adds nothing to its value. Release 0.2.0 reads
-/// the same length from it.
+/// one byte more than it needs: a final zero, which adds nothing to its value.
 const IS_ROW: u8 = 0;
 /// Set in each byte of a varint except the last.
 const CONTINUES: u8 = 0x80;
@@ -145,6 +143,8 @@ fn shaped_array(fields: &[Field]) -> Option<Datum> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::super::decode_value;
     use super::*;
     use crate::DefaultEnv;
@@ -159,13 +159,13 @@ mod tests {
     #[test]
     fn citext_and_shaped_arrays_keep_their_stored_form() {
         let (value, bytes) = round_trip(&Datum::Citext("Né".into()));
-        assert!(matches!(value, Datum::Citext(text) if &*text == "Né"));
+        assert_matches!(value, Datum::Citext(text) if &*text == "Né");
         assert_eq!(bytes, "2814064ec3a93220066ec3a9");
 
         let ty = Type::Array(&Type::Int4);
         let text = "[0:1][2:2]={{1},{NULL}}";
         let (value, _) = round_trip(&Datum::from_text(text, ty, &DefaultEnv).unwrap());
-        assert!(matches!(value, Datum::ShapedArray(_)));
+        assert_matches!(value, Datum::ShapedArray(_));
         assert_eq!(value.to_text(ty, &DefaultEnv), text);
     }
 
@@ -175,7 +175,7 @@ mod tests {
         for name in ["", "a", &"b".repeat(100)] {
             let row = Datum::Record([citext_field(&name.into())].into());
             let (value, _) = round_trip(&row);
-            assert!(matches!(value.fields(), [field] if &*field.name == name));
+            assert_matches!(value.fields(), [field] if &*field.name == name);
         }
         let (_, bytes) = round_trip(&Datum::Record([citext_field(&"a".into())].into()));
         assert_eq!(bytes, "280e82006132200261");

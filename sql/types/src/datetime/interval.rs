@@ -253,7 +253,7 @@ impl Parts {
         // counts days.
         let mut unit = Unit::Second;
         for token in tokens.iter().rev() {
-            let unsigned = token.strip_prefix(['+', '-']).unwrap_or(token);
+            let unsigned = token.trim_prefix(['+', '-']);
             let sign = if token.starts_with('-') { -1 } else { 1 };
             if token == "ago" {
                 self.ago = true;
@@ -297,7 +297,7 @@ impl Parts {
     }
 
     fn add(&mut self, number: &str, unit: Unit) -> Option<()> {
-        let unsigned = number.strip_prefix(['+', '-']).unwrap_or(number);
+        let unsigned = number.trim_prefix(['+', '-']);
         if unsigned.is_empty()
             || !unsigned
                 .bytes()

@@ -126,7 +126,7 @@ impl From<crate::Error> for Fault {
 type Outcome<T = ()> = Result<T, Fault>;
 
 fn require(condition: bool) -> Outcome {
-    condition.then_some(()).ok_or(Fault::Syntax)
+    condition.ok_or(Fault::Syntax)
 }
 
 /// Each part of a value can be given once.

@@ -202,7 +202,7 @@ fn sql_standard(interval: Interval) -> String {
     let months = format!("{}-{}", months / 12, months % 12);
     let days = interval.days.unsigned_abs();
     let time = format_time(interval.micros.unsigned_abs());
-    let time = time.strip_prefix('0').unwrap_or(&time);
+    let time = time.trim_prefix('0');
     let minus = if signs.contains(&-1) { "-" } else { "" };
     match signs {
         [0, 0, 0] => "0".into(),

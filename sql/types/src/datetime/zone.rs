@@ -161,11 +161,10 @@ impl fmt::Display for TimeZone {
 
 /// Parses `[+-]hours[:minutes[:seconds]]`.
 pub(super) fn parse_offset(text: &str, max_hours: i64) -> Option<i64> {
-    let parts = text
-        .strip_prefix(['+', '-'])
-        .unwrap_or(text)
-        .splitn(3, ':')
-        .zip([(3600, max_hours), (60, 59), (1, 59)]);
+    let parts =
+        text.trim_prefix(['+', '-'])
+            .splitn(3, ':')
+            .zip([(3600, max_hours), (60, 59), (1, 59)]);
     let seconds: Option<i64> = parts
         .map(|(part, (unit, max))| {
             Some(part.parse::<i64>().ok().filter(|n| (0..=max).contains(n))? * unit)

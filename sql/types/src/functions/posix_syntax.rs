@@ -58,8 +58,8 @@ pub(super) fn to_advanced(pattern: &str, syntax: Syntax) -> String {
 
 /// The length of a bracket expression after its `[`, or of all the text if it does not end.
 fn bracket_length(text: &str) -> usize {
-    let items = text.strip_prefix('^').unwrap_or(text);
-    let mut rest = items.strip_prefix(']').unwrap_or(items);
+    let items = text.trim_prefix('^');
+    let mut rest = items.trim_prefix(']');
     while let Some(at) = rest.find(['[', ']']) {
         let (delimiter, after) = rest[at..].split_at(1);
         if delimiter == "]" {

@@ -30,7 +30,7 @@ fn width(ty: Type) -> u32 {
 }
 
 fn level(length: u128) -> u32 {
-    (u128::BITS - length.leading_zeros()).div_ceil(2)
+    length.bit_width().div_ceil(2)
 }
 
 /// The greatest length at a level.

@@ -72,7 +72,7 @@ fn number(rest: &mut &str) -> Result<Numeric> {
     }
     let mut lacks_exponent = false;
     if let Some(exponent) = rest.strip_prefix(['e', 'E']) {
-        *rest = exponent.strip_prefix(['+', '-']).unwrap_or(exponent);
+        *rest = exponent.trim_prefix(['+', '-']);
         lacks_exponent = digits(rest) == 0;
     }
     let text = &start[..start.len() - rest.len()];

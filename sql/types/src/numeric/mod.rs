@@ -133,7 +133,7 @@ impl Numeric {
         }
         let invalid = || invalid_input(Type::Numeric, text);
         let lower = text.trim_ascii().to_ascii_lowercase();
-        let unsigned = lower.strip_prefix(['+', '-']).unwrap_or(&lower);
+        let unsigned = lower.trim_prefix(['+', '-']);
         let negative = lower.starts_with('-');
         if lower == "nan" {
             return Ok(Self::NaN);

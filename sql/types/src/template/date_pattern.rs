@@ -68,7 +68,7 @@ pub(super) fn tokenize(mut rest: &str) -> Result<Vec<Token<'_>>> {
         let ordinal = take_pattern(&mut rest, "TH");
         // PostgreSQL accepts the suffix for spelling out a number, and ignores it.
         if ordinal.is_none() {
-            rest = rest.strip_prefix("SP").unwrap_or(rest);
+            rest = rest.trim_prefix("SP");
         }
         tokens.push(Token::Pattern(Pattern {
             name,

@@ -319,9 +319,7 @@ impl Scan {
     ) -> PlanNode {
         let table = self.path.table();
         let title = self.path.describe();
-        let method = title
-            .strip_suffix(&format!(" on {}", table.name))
-            .unwrap_or(&title);
+        let method = title.trim_suffix(&format!(" on {}", table.name));
         let (node_type, index) = method
             .split_once(" using ")
             .map_or((method, None), |(node_type, index)| {

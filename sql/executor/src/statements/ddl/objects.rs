@@ -417,7 +417,6 @@ impl Editor {
             .skip_if(
                 create.if_not_exists,
                 is_new
-                    .then_some(())
                     .ok_or_else(|| error!(DUPLICATE_OBJECT, "extension \"{name}\" already exists")),
             )?
             .is_none()

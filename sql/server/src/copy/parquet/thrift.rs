@@ -1,6 +1,7 @@
 //! Reads Thrift's compact protocol without allocating. Fields have the numbers that
 //! `parquet.thrift` gives them.
 
+use integer_encoding::VarInt;
 use sql_types::Result;
 
 use super::damaged;
@@ -35,20 +36,19 @@ pub(super) fn take<'a>(input: &mut &'a [u8], len: usize) -> Result<&'a [u8]> {
         .ok_or_else(|| damaged("a length exceeds the data"))
 }
 
+/// Signed types are read in the zigzag encoding.
+fn take_varint<T: VarInt>(input: &mut &[u8]) -> Result<T> {
+    let (value, len) = T::decode_var(input).ok_or_else(malformed)?;
+    *input = &input[len..];
+    Ok(value)
+}
+
 pub(super) fn varint(input: &mut &[u8]) -> Result<usize> {
-    let mut value = 0;
-    for shift in (0..64).step_by(7) {
-        let byte = take(input, 1)?[0];
-        value |= usize::from(byte & 0x7f) << shift;
-        if byte < 0x80 {
-            return Ok(value);
-        }
-    }
-    Err(malformed())
+    take_varint(input)
 }
 
 fn zigzag(input: &mut &[u8]) -> Result<i64> {
-    varint(input).map(|value| (value >> 1) as i64 ^ -(value as i64 & 1))
+    take_varint(input)
 }
 
 /// Reads a value of the given wire type. It takes at least one byte, which bounds the length of a
