@@ -8,6 +8,7 @@
 
 mod code;
 mod node;
+mod pending;
 mod redirect;
 mod search;
 #[cfg(test)]
@@ -15,6 +16,7 @@ mod tests;
 
 pub use code::{Code, first_word, split};
 pub use node::{EXPELLED, NodeError, ROLLED_BACK};
+pub use pending::Pending;
 pub use redirect::{Redirect, split_address};
 pub use search::SearchError;
 

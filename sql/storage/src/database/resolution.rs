@@ -244,21 +244,19 @@ impl Outcome {
 }
 
 impl Blocked {
-    /// Reads `snapshot client transaction primary age`.
     pub(super) fn parse(error: &Error) -> Result<Blocked> {
-        let numbers = error
-            .message
-            .split(' ')
-            .map_while(|field| field.parse::<u64>().ok());
-        let fields = Vec::from_iter(numbers);
-        let [snapshot, client, number, primary, age_ms] = fields[..] else {
-            return Err(malformed());
-        };
+        let pending = wire::error::Pending::parse(&error.message).ok_or_else(malformed)?;
         let by = PendingCommit {
-            id: TransactionId { client, number },
-            primary: Place(primary as u16),
-            age_ms,
+            id: TransactionId {
+                client: pending.client,
+                number: pending.transaction,
+            },
+            primary: Place(pending.primary),
+            age_ms: pending.age_ms,
         };
-        Ok(Blocked { snapshot, by })
+        Ok(Blocked {
+            snapshot: pending.snapshot,
+            by,
+        })
     }
 }
