@@ -5,10 +5,10 @@ use std::ops::Deref;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use sql_types::codec::encode_row;
+use sql_types::{Budget, Datum, Error, Memory, Result, row_size, sqlstate};
 
 use crate::eval::any;
 use crate::{Context, Runtime, Subquery, SubqueryKind};
-use sql_types::{Budget, Datum, Error, Memory, Result, row_size, sqlstate};
 
 /// Results of correlated subqueries are no longer cached once they take this much memory, or an
 /// eighth of the statement's limit.

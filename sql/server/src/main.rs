@@ -61,7 +61,6 @@ struct Setup {
     memory_mib: usize,
     statement_timeout_s: u64,
     /// That of new databases, or empty.
-    #[serde(default)]
     locale: String,
 }
 

@@ -138,8 +138,6 @@ impl Database {
 
     pub(crate) fn note_distributed(&self) {
         if !self.is_distributed() && !self.0.is_distributed.swap(true, Ordering::Relaxed) {
-            // The process may not have learned the level yet, which several stores imply.
-            self.0.level.fetch_max(4, Ordering::Relaxed);
             tokio::spawn(keep_sweeping(Arc::downgrade(&self.0), Place::HOME));
         }
     }

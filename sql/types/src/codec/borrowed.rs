@@ -3,6 +3,7 @@
 use super::{KEY_END, int_key, invert, tag, take_bytes, take_varint};
 
 /// One value of a row.
+#[derive(Debug)]
 pub enum Borrowed<'a> {
     /// NULL.
     Null,

@@ -28,8 +28,7 @@ impl Pass {
     fn of(action: &Alteration, added_columns: &HashSet<&str>, table: &Table) -> Pass {
         use ColumnChange::{Default, DropExpression, DropIdentity, NotNull, Type};
         match action {
-            // These can only mean what the statement itself adds. PostgreSQL refuses them, but
-            // earlier releases did not.
+            // These can only mean what the statement itself adds. PostgreSQL refuses them.
             Alteration::Column(name, _) if added_columns.contains(name.as_str()) => Pass::Add,
             Alteration::DropColumn {
                 name,
