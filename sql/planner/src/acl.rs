@@ -18,23 +18,30 @@ use crate::objects::{Builtin, Definition, Object, SYSTEM_OWNER};
 /// The grantee that stands for every role.
 pub const PUBLIC: &str = "public";
 
+/// What can be granted on a table or view.
 pub const TABLE_PRIVILEGES: &[Privilege] = &[
     Insert, Select, Update, Delete, Truncate, References, Trigger,
 ];
+/// What can be granted on a column.
 pub const COLUMN_PRIVILEGES: &[Privilege] = &[Insert, Select, Update, References];
+/// What can be granted on a sequence.
 pub const SEQUENCE_PRIVILEGES: &[Privilege] = &[Select, Update, Usage];
+/// What can be granted on a schema.
 pub const SCHEMA_PRIVILEGES: &[Privilege] = &[Usage, Create];
+/// What can be granted on a database.
 pub const DATABASE_PRIVILEGES: &[Privilege] = &[Create, Temporary, Connect];
 pub(crate) const PARAMETER_PRIVILEGES: &[Privilege] = &[Set, AlterSystem];
 
 /// One privilege of one role.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Entry {
+    /// A role, or [`PUBLIC`].
     pub grantee: String,
     /// `None` for the owner.
     pub grantor: Option<String>,
     /// `None` for the whole object.
     pub column: Option<usize>,
+    /// What the grantee may do.
     pub privilege: Privilege,
     /// Whether the grantee may pass it on.
     pub is_grantable: bool,
@@ -76,6 +83,7 @@ impl Entry {
 /// The privileges on one object, including those of its owner.
 #[derive(Clone, Debug, PartialEq)]
 pub struct AccessList {
+    /// The role that owns the object.
     pub owner: String,
     /// Those that this kind of object has, and with which its owner starts.
     pub all: &'static [Privilege],
@@ -87,8 +95,11 @@ pub struct AccessList {
 /// The stored form of a list.
 #[derive(Default)]
 pub struct Parts {
+    /// The plain privileges that the owner has given, by grantee.
     pub grants: Grants,
+    /// The privileges that the owner has given up.
     pub revoked_from_owner: BTreeSet<Privilege>,
+    /// Column privileges, those with a grant option, and those that the owner did not give.
     pub detailed_grants: Vec<Entry>,
 }
 
@@ -157,6 +168,7 @@ impl AccessList {
         list
     }
 
+    /// Every privilege that has been granted.
     pub fn entries(&self) -> &[Entry] {
         &self.entries
     }
@@ -174,6 +186,7 @@ impl AccessList {
             && whole().all(|entry| entry.is_plain() && is_expected(entry))
     }
 
+    /// Adds an entry, or adds its grant option to an equal one.
     pub fn grant(&mut self, new: Entry) {
         self.lists_owner |= new.grantee == self.owner && new.column.is_none();
         match self
@@ -200,6 +213,7 @@ impl AccessList {
         }
     }
 
+    /// Revokes the entries for which `keep` is false.
     pub fn retain(&mut self, keep: impl Fn(&Entry) -> bool) {
         self.entries.retain(keep);
     }
@@ -246,6 +260,7 @@ impl AccessList {
         self.lists_owner = lists_owner;
     }
 
+    /// Splits the list into its stored form.
     pub fn into_parts(self) -> Parts {
         let mut parts = Parts {
             revoked_from_owner: self.all.iter().copied().collect(),

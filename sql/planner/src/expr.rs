@@ -159,6 +159,7 @@ impl Subquery {
         self.transition_table.as_deref()
     }
 
+    /// What running its query does besides returning rows.
     pub fn side_effects(&self) -> SideEffects {
         self.side_effects
     }

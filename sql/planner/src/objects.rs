@@ -21,13 +21,18 @@ pub use self::set::{Objects, row_type};
 use crate::AccessKind;
 use crate::metadata::{Grants, IndexKey, Oid, Privilege, Table};
 
+/// The catalog record of one object.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Object {
+    /// Its identifier.
     pub oid: Oid,
     /// Empty unless it is a type, routine, operator, collation, extension or text search object.
     pub schema: String,
+    /// Empty for an object that is found by its kind or relation.
     pub name: String,
+    /// The role that owns it.
     pub owner: String,
+    /// The plain privileges that the owner has given, by grantee.
     pub grants: Grants,
     /// The privileges that the owner has given up. The options of a relation or schema hold those
     /// of its owner.
@@ -40,12 +45,15 @@ pub struct Object {
     /// Everyone may use a type unless this is set.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_private_type: bool,
+    /// The text of `COMMENT ON`.
     pub comment: Option<String>,
     /// The relation with which it is dropped. Options can belong to a schema instead.
     pub relation: Option<Oid>,
+    /// Its kind and contents.
     pub definition: Definition,
 }
 
+/// What is specific to each kind of object.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Definition {
     /// Labels in ascending order, each with the number that stands for it in rows.
@@ -56,17 +64,27 @@ pub enum Definition {
     Domain(Table, BTreeMap<Oid, String>),
     /// A range type, with its subtype.
     Range(Type),
+    /// A function, procedure or aggregate.
     Routine(Routine),
+    /// A trigger on the object's relation.
     Trigger(Trigger),
+    /// A row-level security policy on the object's relation.
     Policy(Policy),
+    /// Further properties of the object's relation or schema.
     Options(RelationOptions),
+    /// The attributes and members of a role.
     Role(Role),
+    /// Marks the extension of this name as installed.
     Extension,
     /// It calls this routine, whose parameters are its operands.
     Operator(Oid),
+    /// A user-defined cast.
     Cast(Cast),
+    /// A user-defined collation.
     Collation(Collation),
+    /// A text search configuration.
     SearchConfiguration(Mapping),
+    /// A text search dictionary.
     Dictionary(Dictionary),
     /// Holds the comment of the database and its privileges.
     Database,
@@ -77,9 +95,12 @@ pub enum Definition {
     Builtin(Builtin),
 }
 
+/// What `CREATE CAST` declares.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Cast {
+    /// The type of the argument.
     pub source: Type,
+    /// The type of the result.
     pub target: Type,
     /// `e`, `a` or `i`, as in `pg_cast`.
     pub context: char,
@@ -93,6 +114,7 @@ impl Cast {
         format!("{} {}", source.oid(), target.oid())
     }
 
+    /// Where the cast applies without being written.
     pub fn context(&self) -> CastContext {
         match self.context {
             'i' => CastContext::Implicit,
@@ -102,13 +124,18 @@ impl Cast {
     }
 }
 
+/// A user-defined function, procedure or aggregate.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Routine {
+    /// How it is called.
     pub kind: RoutineKind,
+    /// Inputs and outputs, in the declared order.
     pub parameters: Vec<Parameter>,
     /// `record` if there are several output parameters.
     pub result: Type,
+    /// Whether it is declared with `SETOF` or `TABLE`.
     pub returns_set: bool,
+    /// The language of its body.
     pub language: Language,
     /// The source, or a WebAssembly module in base64.
     pub body: String,
@@ -119,36 +146,55 @@ pub struct Routine {
     pub volatility: char,
     /// `s`, `r` or `u`, as in `pg_proc`. It has no effect.
     pub parallel: char,
+    /// Whether a NULL argument gives NULL without a call.
     pub is_strict: bool,
+    /// Whether it runs with its owner's privileges.
     pub is_security_definer: bool,
+    /// The run-time parameters that its `SET` clauses change during a call.
     pub settings: Vec<(String, String)>,
 }
 
+/// How a routine is called.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum RoutineKind {
+    /// In an expression or in `FROM`.
     Function,
+    /// By `CALL`.
     Procedure,
+    /// Over the rows of a group or window.
     Aggregate(Aggregate),
 }
 
+/// What `CREATE AGGREGATE` declares.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Aggregate {
+    /// `STYPE`.
     pub state: Type,
+    /// `INITCOND`, as text.
     pub initial: Option<String>,
+    /// `SFUNC`, which computes the next state.
     pub step: Callee,
+    /// `FINALFUNC`. Without one, the result is the last state.
     pub finish: Option<Callee>,
 }
 
+/// The function that a trigger or aggregate calls.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Callee {
+    /// A built-in one, by name.
     Builtin(String),
+    /// A user-defined one.
     Routine(Oid),
 }
 
+/// The language of a routine's body.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Language {
+    /// SQL statements.
     Sql,
+    /// PL/pgSQL.
     PlPgSql,
+    /// A WebAssembly module.
     Wasm,
 }
 
@@ -163,34 +209,50 @@ impl Language {
     }
 }
 
+/// An input or output of a routine.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Parameter {
     /// May be empty.
     pub name: String,
+    /// Its declared type.
     pub ty: Type,
+    /// Its direction.
     pub mode: Mode,
+    /// The expression of its `DEFAULT`.
     pub default: Option<String>,
 }
 
+/// The direction of a parameter.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Mode {
+    /// `IN`.
     In,
+    /// `OUT`.
     Out,
+    /// `INOUT`.
     InOut,
+    /// An input array that collects the remaining arguments.
     Variadic,
     /// A column of `RETURNS TABLE`.
     Table,
 }
 
+/// What `CREATE TRIGGER` declares.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Trigger {
+    /// When it fires, relative to the change.
     pub timing: Timing,
+    /// The changes for which it fires.
     pub events: BTreeSet<Event>,
+    /// `FOR EACH ROW`, rather than once for the statement.
     pub is_per_row: bool,
     /// Of `UPDATE OF`.
     pub columns: Vec<usize>,
+    /// The expression of `WHEN`.
     pub condition: Option<String>,
+    /// What it calls.
     pub function: Callee,
+    /// The values of `TG_ARGV`.
     pub arguments: Vec<String>,
     /// The names of `OLD TABLE` and `NEW TABLE`.
     pub transition_tables: [Option<String>; 2],
@@ -200,44 +262,64 @@ pub struct Trigger {
     pub enabled: char,
 }
 
+/// When a trigger fires.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Timing {
+    /// Before the change, which it can alter or skip.
     Before,
+    /// After the statement's changes.
     After,
+    /// In place of a change to a view.
     InsteadOf,
 }
 
 /// In the order of their bits in `pg_trigger`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Event {
+    /// `INSERT` or `COPY FROM`.
     Insert,
+    /// `DELETE`.
     Delete,
+    /// `UPDATE`.
     Update,
+    /// `TRUNCATE`.
     Truncate,
 }
 
+/// Whether a constraint can be checked at commit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Deferral {
+    /// `SET CONSTRAINTS` can postpone the check.
     pub deferrable: bool,
+    /// The check is postponed by default.
     pub initially_deferred: bool,
 }
 
+/// What `CREATE POLICY` declares.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Policy {
     /// `*`, `r`, `a`, `w` or `d`, as in `pg_policy`.
     pub command: char,
+    /// A row must pass one permissive policy, and every restrictive one.
     pub is_permissive: bool,
+    /// The roles to which it applies.
     pub roles: Vec<String>,
+    /// The condition on existing rows.
     pub using: Option<String>,
+    /// The condition on new rows.
     pub with_check: Option<String>,
 }
 
 /// A role of one database. The server's users are roles too, and need no definition.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Role {
+    /// The roles to which it has been granted.
     pub members: BTreeSet<String>,
+    /// Whether it has the privileges of its roles without `SET ROLE`.
     pub inherits: bool,
+    /// `LOGIN`.
     pub can_login: bool,
+    /// `BYPASSRLS`.
     pub bypasses_row_security: bool,
     /// The server's generation of the name, which rises when a user is deleted. The catalog's
     /// entries for the name belong to this one.
@@ -246,8 +328,10 @@ pub struct Role {
     /// The members who may grant the role to others.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub admins: BTreeSet<String>,
+    /// `CREATEDB`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub creates_databases: bool,
+    /// `CREATEROLE`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub creates_roles: bool,
 }
@@ -260,26 +344,33 @@ fn is_zero(number: &u64) -> bool {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RelationOptions {
+    /// The strategy and key of `PARTITION BY`.
     pub partitioning: Option<(Strategy, Vec<IndexKey>)>,
     /// By part of the partition key, its `COLLATE` clause.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub partition_collations: BTreeMap<usize, Collation>,
-    /// A hash key with a type that release 0.2.0 hashed differently is hashed as in PostgreSQL.
+    /// Set if the key has a type whose legacy hash differs, and the table uses PostgreSQL's.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_postgres_hash: bool,
+    /// The parent and the bound of a partition.
     pub partition_of: Option<(Oid, PartitionBound)>,
     /// For each index and foreign key of a partition's parent, the partition's own that is attached
     /// to it. A partition from before format 4 has no such list.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub attachments: Option<BTreeMap<Oid, Oid>>,
+    /// Set for a temporary table that does not preserve its rows.
     pub on_commit: Option<OnCommit>,
+    /// `ENABLE ROW LEVEL SECURITY`.
     pub has_row_security: bool,
+    /// Whether its policies also apply to its owner.
     pub forces_row_security: bool,
     /// `DISABLE TRIGGER ALL` also turns off the checks of foreign keys.
     pub skips_foreign_keys: bool,
     /// The options of a view, such as `check_option`.
     pub view: BTreeMap<String, String>,
+    /// By index. One with the default options has no entry.
     pub indexes: BTreeMap<Oid, IndexOptions>,
+    /// By constraint, the text of `COMMENT ON`.
     pub constraint_comments: BTreeMap<Oid, String>,
     /// By foreign key, the columns that its `ON DELETE` action sets, if it lists them.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
@@ -287,6 +378,7 @@ pub struct RelationOptions {
     /// Recorded for dumps. The relation is logged like any other.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_unlogged: bool,
+    /// Its parents, and what it has from them.
     #[serde(skip_serializing_if = "Inheritance::is_empty")]
     pub inheritance: Inheritance,
 }
@@ -295,6 +387,7 @@ pub struct RelationOptions {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Inheritance {
+    /// The direct parents, in the declared order.
     pub parents: Vec<Oid>,
     /// The positions of the columns that the table did not declare itself.
     pub columns: BTreeSet<usize>,
@@ -305,17 +398,21 @@ pub struct Inheritance {
 }
 
 impl Inheritance {
+    /// Whether the table has nothing to record.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 }
 
+/// The properties of an index that its table's record lacks.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct IndexOptions {
     /// Unless it is `btree`.
     pub method: Option<String>,
+    /// The positions of the columns of `INCLUDE`.
     pub included: Vec<usize>,
+    /// Whether NULLs conflict with each other in a unique index.
     pub nulls_not_distinct: bool,
     /// Set if it enforces a deferrable key. The index itself is then neither unique nor primary.
     pub deferral: Option<Deferral>,
@@ -352,31 +449,52 @@ impl IndexOptions {
     }
 }
 
+/// What a commit does to a temporary table.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub enum OnCommit {
+    /// Empties it.
     DeleteRows,
+    /// Drops it.
     Drop,
 }
 
+/// How a table's rows are assigned to its partitions.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Strategy {
+    /// By listed values of the key.
     List,
+    /// By ranges of the key.
     Range,
+    /// By a hash of the key.
     Hash,
 }
 
+/// The rows that a partition holds.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum PartitionBound {
+    /// Those that no other partition takes.
     Default,
+    /// Those whose key is one of these.
     List(Vec<Constant>),
+    /// From the first limits, inclusive, to the second, exclusive. Each has one per key part.
     Range([Vec<RangeLimit>; 2]),
-    Hash { modulus: u64, remainder: u64 },
+    /// Those whose key's hash has a given remainder.
+    Hash {
+        /// The divisor.
+        modulus: u64,
+        /// Less than the divisor.
+        remainder: u64,
+    },
 }
 
+/// One key part's limit in a range bound.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum RangeLimit {
+    /// `MINVALUE`.
     Min,
+    /// A value of the part's type.
     Value(Constant),
+    /// `MAXVALUE`.
     Max,
 }
 
@@ -403,6 +521,7 @@ impl<'de> Deserialize<'de> for Constant {
 
 macro_rules! accessors {
     ($($name:ident: $variant:ident -> $ty:ty),*) => {$(
+        #[doc = concat!("Its contents, if it is a [`Definition::", stringify!($variant), "`].")]
         pub fn $name(&self) -> Option<&$ty> {
             if let Definition::$variant(inner, ..) = &self.definition { Some(inner) } else { None }
         }
@@ -443,6 +562,7 @@ impl Object {
             .chain(restricted)
     }
 
+    /// Whether it defines a type.
     pub fn is_type(&self) -> bool {
         matches!(
             self.definition,
@@ -483,6 +603,7 @@ impl Object {
         }
     }
 
+    /// Like [`Self::types`], including those of dropped attributes, for replacing them.
     pub fn types_mut(&mut self) -> Vec<&mut Type> {
         match &mut self.definition {
             Definition::Cast(cast) => vec![&mut cast.source, &mut cast.target],
@@ -515,12 +636,14 @@ impl Object {
 }
 
 impl Routine {
+    /// The parameters that a call passes.
     pub fn inputs(&self) -> impl Iterator<Item = &Parameter> + Clone {
         self.parameters
             .iter()
             .filter(|parameter| parameter.is_input())
     }
 
+    /// The parameters that make up its result.
     pub fn outputs(&self) -> impl Iterator<Item = &Parameter> + Clone {
         self.parameters
             .iter()
@@ -532,6 +655,7 @@ impl Routine {
         self.inputs().map(|parameter| parameter.ty).collect()
     }
 
+    /// The declared volatility.
     pub fn volatility(&self) -> Volatility {
         match self.volatility {
             'i' => Volatility::Immutable,
@@ -561,10 +685,12 @@ impl Routine {
 }
 
 impl Parameter {
+    /// Whether a call passes it.
     pub fn is_input(&self) -> bool {
         !matches!(self.mode, Mode::Out | Mode::Table)
     }
 
+    /// Whether it is part of the result.
     pub fn is_output(&self) -> bool {
         !matches!(self.mode, Mode::In | Mode::Variadic)
     }

@@ -287,8 +287,6 @@ macro_rules! expressions {
     }};
 }
 
-pub(crate) use expressions;
-
 impl Node {
     /// The expressions that the operator evaluates.
     pub fn expressions(&self) -> Vec<&Expr> {

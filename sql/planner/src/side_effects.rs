@@ -38,6 +38,7 @@ pub struct SideEffects {
 }
 
 impl SideEffects {
+    /// Whether there is any effect.
     pub fn any(self) -> bool {
         self.calls || self.locks
     }
@@ -48,10 +49,12 @@ impl SideEffects {
         self.calls || self.optional_locks
     }
 
+    /// Those of all these expressions together.
     pub fn of_all<'a>(exprs: impl IntoIterator<Item = &'a Expr>) -> Self {
         exprs.into_iter().map(Expr::side_effects).collect()
     }
 
+    /// Those of the checks' conditions.
     pub fn of_checks(checks: &[RowCheck]) -> Self {
         Self::of_all(checks.iter().map(|check| &check.condition))
     }
@@ -91,6 +94,7 @@ impl FromIterator<Self> for SideEffects {
 }
 
 impl Expr {
+    /// What evaluating it does besides computing a value.
     pub fn side_effects(&self) -> SideEffects {
         let own = match &self.kind {
             ExprKind::Call(function) => SideEffects::of_function(function),
@@ -123,6 +127,7 @@ impl Expr {
 }
 
 impl Plan {
+    /// What running it does besides returning rows.
     pub fn side_effects(&self) -> SideEffects {
         let inputs: SideEffects = self.inputs.iter().map(Self::side_effects).collect();
         let own = match &self.node {

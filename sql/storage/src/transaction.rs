@@ -72,7 +72,7 @@ pub fn is_stale_catalog(error: &Error) -> bool {
 }
 
 fn stale_catalog() -> Error {
-    Restart::StaleCatalog.into()
+    Restart::StaleCatalog.error()
 }
 
 /// How many keys a transaction has read or locked in the engine, and how many it has written.

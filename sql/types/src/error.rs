@@ -35,9 +35,10 @@ pub enum Restart {
     OutdatedDescription,
 }
 
-impl From<Restart> for Error {
-    fn from(restart: Restart) -> Self {
-        let message = match restart {
+impl Restart {
+    /// The error that asks for this restart.
+    pub fn error(self) -> Error {
+        let message = match self {
             Restart::StaleCatalog => "could not serialize access due to a concurrent schema change",
             Restart::ConcurrentChange => {
                 "could not serialize access because what the statement uses kept changing"
@@ -46,8 +47,8 @@ impl From<Restart> for Error {
                 "the definitions changed while the statement was being prepared"
             }
         };
-        let mut error = Self::new(sqlstate::SERIALIZATION_FAILURE, message);
-        error.0.restart = Some(restart);
+        let mut error = Error::new(sqlstate::SERIALIZATION_FAILURE, message);
+        error.0.restart = Some(self);
         error
     }
 }
@@ -120,7 +121,7 @@ impl Error {
         self.0.is_missing_feature
     }
 
-    /// Set if it was made from a [`Restart`]. An error that a user raises never is.
+    /// Set if it comes from [`Restart::error`]. An error that a user raises never does.
     pub fn restart(&self) -> Option<Restart> {
         self.0.restart
     }

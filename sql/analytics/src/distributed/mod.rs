@@ -71,7 +71,7 @@ fn sql_error(error: &DataFusionError) -> Option<Failure> {
     let (code, message, detail, hint, restart): (String, String, _, _, Option<Restart>) =
         serde_json::from_str(text).ok()?;
     let mut error = match restart {
-        Some(restart) => restart.into(),
+        Some(restart) => restart.error(),
         None => Error::new(sqlstate::lookup(&code)?, message),
     };
     error.detail = detail;
@@ -108,7 +108,7 @@ mod tests {
     #[test]
     fn a_restart_crosses_the_network_by_type_and_not_by_wording() {
         let sent = |error: Error| decode_error(encode_error(error.into())).0;
-        let restart = Error::from(Restart::StaleCatalog);
+        let restart = Restart::StaleCatalog.error();
         let lookalike = Error::new(restart.code, restart.message.clone());
         assert_eq!(sent(restart.clone()), restart);
         assert_eq!(sent(lookalike).restart(), None);

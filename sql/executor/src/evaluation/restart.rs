@@ -93,7 +93,7 @@ impl Scope {
 
 /// Asks the session to undo the statement and run it on a new snapshot.
 pub(crate) fn restart() -> Error {
-    Restart::ConcurrentChange.into()
+    Restart::ConcurrentChange.error()
 }
 
 /// Turns a request for a restart into a plain error, for a query of which some rows have been used

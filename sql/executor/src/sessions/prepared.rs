@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::sync::{Arc, Mutex};
 
-use sql_types::{Datum, Error, Restart, Result, Type, TypeArena, sqlstate};
+use sql_types::{Datum, Error, Restart, Result, Type, TypeArena};
 
 use super::Session;
 use super::parsing::{Text, parse_one};

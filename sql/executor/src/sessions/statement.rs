@@ -156,7 +156,7 @@ impl Session {
             start.restore(&mut self.scope.session.variables());
             restarts += 1;
             if self.has_unchecked_description && source.cached_plan(&self.scope).is_none() {
-                return Err(Restart::OutdatedDescription.into());
+                return Err(Restart::OutdatedDescription.error());
             }
         }
     }

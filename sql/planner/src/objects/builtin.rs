@@ -19,26 +19,38 @@ const SECRET_CATALOGS: [Oid; 2] = [1260, 12_005];
 /// It is part of the stored catalog format.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Builtin {
+    /// Its name, without a schema.
     pub name: String,
+    /// Its kind, with what else identifies it.
     pub kind: BuiltinKind,
 }
 
+/// The kinds of built-in object that have privileges.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum BuiltinKind {
+    /// A system table or view.
     Relation(Oid),
+    /// A system schema.
     Schema,
     /// An upgrade can change a function's OID, so it is known by the OIDs of its parameter types.
     Function {
+        /// The OIDs of the parameter types.
         parameters: Vec<Oid>,
+        /// The extension that provides it.
         extension: Option<String>,
     },
+    /// A built-in type.
     Type(Oid),
+    /// A language of routines.
     Language,
+    /// A tablespace.
     Tablespace,
+    /// A run-time parameter.
     Parameter,
 }
 
 impl Builtin {
+    /// Names an object of any kind.
     pub fn new(kind: BuiltinKind, name: &str) -> Self {
         Self {
             name: name.to_owned(),
@@ -46,14 +58,17 @@ impl Builtin {
         }
     }
 
+    /// Names a system table or view.
     pub fn relation(table: &Table) -> Self {
         Self::new(BuiltinKind::Relation(table.oid), &table.name)
     }
 
+    /// Names the overload that a call has resolved to.
     pub fn function(function: &Function) -> Self {
         Self::of_signature(function.signature(), function.extension())
     }
 
+    /// Names one overload of a function.
     pub fn of_signature(signature: Signature, extension: Option<&str>) -> Self {
         let kind = BuiltinKind::Function {
             parameters: signature.parameters,
@@ -68,10 +83,12 @@ impl Builtin {
         Self::new(BuiltinKind::Type(element.oid()), &element.catalog_name())
     }
 
+    /// Names a run-time parameter, in any case.
     pub fn parameter(name: &str) -> Self {
         Self::new(BuiltinKind::Parameter, &name.to_ascii_lowercase())
     }
 
+    /// What error messages call its kind.
     pub fn noun(&self) -> &'static str {
         match self.kind {
             BuiltinKind::Relation(_) => "table",
@@ -93,6 +110,7 @@ impl Builtin {
         }
     }
 
+    /// Whether it is a system table that `PUBLIC` cannot read by default.
     pub fn is_secret(&self) -> bool {
         matches!(self.kind, BuiltinKind::Relation(oid) if SECRET_CATALOGS.contains(&oid))
     }

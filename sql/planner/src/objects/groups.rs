@@ -22,6 +22,7 @@ impl<K: Eq + Hash> Default for Groups<K> {
 }
 
 impl<K: Eq + Hash + Clone> Groups<K> {
+    /// Adds an OID to the group of `key`.
     pub fn insert(&mut self, key: K, oid: Oid) {
         match self.0.get_mut(&key) {
             Some(group) => group.insert_mut(oid),
@@ -31,6 +32,7 @@ impl<K: Eq + Hash + Clone> Groups<K> {
         }
     }
 
+    /// Removes an OID, and its group if that becomes empty.
     pub fn remove(&mut self, key: &K, oid: Oid) {
         if self
             .0

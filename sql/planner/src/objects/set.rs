@@ -30,11 +30,13 @@ pub struct Objects {
 type Tables<'a> = &'a dyn Fn(Oid) -> Option<Arc<Table>>;
 
 impl Objects {
+    /// The empty set.
     pub fn none() -> &'static Self {
         static NONE: LazyLock<Objects> = LazyLock::new(Objects::default);
         &NONE
     }
 
+    /// Adds an object, or replaces the one with its OID.
     pub fn insert(&mut self, object: Arc<Object>) {
         self.remove(object.oid);
         match object.relation {
@@ -59,6 +61,7 @@ impl Objects {
         self.by_oid.insert_mut(object.oid, object);
     }
 
+    /// Does nothing if no object has this OID.
     pub fn remove(&mut self, oid: Oid) {
         let Some(object) = self.get(oid).cloned() else {
             return;
@@ -84,10 +87,12 @@ impl Objects {
         counted(self.by_oid.values())
     }
 
+    /// The number of objects.
     pub fn count(&self) -> usize {
         self.by_oid.size()
     }
 
+    /// The object with this OID.
     pub fn get(&self, oid: Oid) -> Option<&Arc<Object>> {
         self.by_oid.get(&oid)
     }
@@ -97,12 +102,14 @@ impl Objects {
         self.by_name.get(name).map(|oid| &self.by_oid[&oid])
     }
 
+    /// The triggers, policies and other objects that belong to a relation.
     pub fn of_relation(&self, relation: Oid) -> impl Iterator<Item = &Arc<Object>> {
         self.by_relation
             .get(&relation)
             .map(|oid| &self.by_oid[&oid])
     }
 
+    /// The options of a relation, which are the defaults if it has no record of them.
     pub fn options(&self, relation: Oid) -> &RelationOptions {
         static DEFAULT: LazyLock<RelationOptions> = LazyLock::new(RelationOptions::default);
         self.of_relation(relation)
@@ -120,6 +127,7 @@ impl Objects {
         self.get(oid).or_else(options).map(|object| &**object)
     }
 
+    /// The same for an index.
     pub fn index_options(&self, table: Oid, index: Oid) -> IndexOptions {
         self.options(table)
             .indexes
@@ -142,6 +150,7 @@ impl Objects {
             .find_map(|object| Some((object.oid, object.cast()?)))
     }
 
+    /// Whether the table has a partition key.
     pub fn is_partitioned(&self, table: Oid) -> bool {
         self.options(table).partitioning.is_some()
     }
@@ -182,16 +191,19 @@ impl Objects {
         })
     }
 
+    /// The extension of this name, if it is installed.
     pub fn extension(&self, name: &str) -> Option<&Arc<Object>> {
         self.named(name)
             .find(|object| matches!(object.definition, Definition::Extension))
     }
 
+    /// The object with the database's comment and privileges, once it has any.
     pub fn database(&self) -> Option<&Arc<Object>> {
         self.named("")
             .find(|object| matches!(object.definition, Definition::Database))
     }
 
+    /// The privileges on the database. At first, anyone may connect and create temporary tables.
     pub fn database_grants(&self) -> &Grants {
         static DEFAULT: LazyLock<Grants> = LazyLock::new(|| {
             [(
@@ -203,10 +215,12 @@ impl Objects {
         self.database().map_or(&DEFAULT, |object| &object.grants)
     }
 
+    /// The roles that have a definition.
     pub fn roles(&self) -> impl Iterator<Item = &Arc<Object>> {
         self.roles.iter().map(|oid| &self.by_oid[oid])
     }
 
+    /// The definition of a role, which a user of the server need not have.
     pub fn role(&self, name: &str) -> Option<&Arc<Object>> {
         self.named(name).find(|object| object.role().is_some())
     }
@@ -234,6 +248,7 @@ impl Objects {
             .find(|object| object.builtin() == Some(builtin))
     }
 
+    /// The privileges on a built-in object, which are its initial ones until they are changed.
     pub fn builtin_access_list(&self, builtin: &Builtin) -> AccessList {
         match self.builtin(builtin) {
             Some(object) => AccessList::of_object(object),

@@ -92,7 +92,7 @@ fn other_value(fields: &[Field]) -> Option<Datum> {
     shaped_array(fields)
 }
 
-fn citext_field(text: &Arc<str>) -> Field {
+pub(crate) fn citext_field(text: &Arc<str>) -> Field {
     Field {
         name: text.clone(),
         ty: Type::Text,

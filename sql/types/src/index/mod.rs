@@ -17,6 +17,7 @@ use crate::error::{ensure, error};
 use crate::hash::hash_bytes;
 use crate::{Datum, Env, Letters, Result, Type};
 
+/// What an index entry has in place of the indexed value. It compares bytewise.
 pub type Term = Vec<u8>;
 
 /// Ordered values and lexemes are cut to this length.
@@ -41,11 +42,13 @@ impl Search {
         Self::Spans(vec![[term.clone(), term]])
     }
 
+    /// The rows that every search finds.
     pub fn all(searches: impl IntoIterator<Item = Self>) -> Self {
         let searches = Vec::from_iter(searches);
         Self::AtLeast(searches.len(), searches)
     }
 
+    /// The rows that at least one search finds.
     pub fn any(searches: impl IntoIterator<Item = Self>) -> Self {
         Self::AtLeast(1, searches.into_iter().collect())
     }
@@ -71,6 +74,7 @@ impl Search {
     }
 }
 
+/// How an index other than a B-tree turns a value into terms.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OperatorClass {
     /// The hash of the value.
@@ -83,7 +87,9 @@ pub enum OperatorClass {
     Json,
     /// The same without the keys.
     JsonPath,
+    /// The words of a `tsvector`.
     Lexemes,
+    /// The trigrams of a text.
     Trigrams,
     /// The size and start of a range or network.
     Interval,
@@ -103,13 +109,18 @@ pub const VECTOR_TERM_BYTES: usize = size_of::<u64>();
 /// What a vector index orders by.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Distance {
+    /// The L2 distance.
     Euclidean,
+    /// The L1 distance.
     Taxicab,
+    /// The negated inner product.
     InnerProduct,
+    /// One minus the cosine of the angle.
     Cosine,
 }
 
 impl Distance {
+    /// The SQL operator that computes it.
     pub fn operator(self) -> &'static str {
         match self {
             Self::Euclidean => "<->",

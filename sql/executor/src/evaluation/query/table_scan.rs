@@ -9,7 +9,7 @@ use sql_planner::{Expr, SortKey};
 use sql_storage::View;
 use sql_types::{Result, Type, quote_ident};
 
-use super::access::{AccessPath, Keys, column_in};
+use super::access::{AccessPath, Keys};
 use super::scan::{Cursor, project};
 use crate::evaluation::Context;
 use crate::evaluation::explain::{Estimate, PlanNode, Stage, expr_text};

@@ -12,7 +12,7 @@ use sql_types::Result;
 
 use super::Editor;
 use super::storage::Transform;
-use crate::foundation::layout::{self};
+use crate::foundation::layout::{self, record};
 use crate::foundation::lock;
 use crate::foundation::names::is_temporary_schema;
 

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use bytes::Bytes;
 use sql_planner::effects::Subject;
 use sql_planner::{ConflictTarget, Expr, OnConflict};
-use sql_storage::{Isolation, KeySet, LockMode, View};
+use sql_storage::{Isolation, KeySet, View};
 use sql_types::Result;
 
 use super::exclusion::Exclusion;

@@ -56,8 +56,8 @@ impl Transaction {
         Ok(self.with_own_writes(keys, replies))
     }
 
-    /// Locks keys in the given order, after the pending guards. `policy` is called with the position
-    /// of each key.
+    /// Locks keys in the given order, after the pending guards. `policy` is called with the
+    /// position of each key.
     pub(super) async fn request_locks(
         &self,
         keys: &[Bytes],

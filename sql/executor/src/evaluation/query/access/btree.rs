@@ -109,11 +109,6 @@ impl BtreeSearch {
         plain.chain(self.row_bounds.iter().map(|bound| (bound.conjunct, false)))
     }
 
-    /// The key parts that are searched by equality.
-    pub(super) fn equal_parts(&self) -> Vec<usize> {
-        (0..self.equalities.len()).collect()
-    }
-
     /// Whether each combination of operands is a whole key, which at most one row has.
     fn reads_points(&self, index: &BoundIndex) -> bool {
         index.definition.unique

@@ -272,13 +272,4 @@ impl IndexSearch {
             }),
         }
     }
-
-    /// The key parts that are searched by equality.
-    pub(super) fn equal_parts(&self) -> Vec<usize> {
-        match &self.method {
-            Method::Btree(search) => search.equal_parts(),
-            Method::Terms(search) => search.equal_parts(),
-            Method::Nearest(_) => Vec::new(),
-        }
-    }
 }

@@ -67,15 +67,6 @@ impl TermSearch {
         self.tests.iter().map(|test| (test.conjunct, false))
     }
 
-    /// The key parts that are searched by equality.
-    pub(super) fn equal_parts(&self) -> Vec<usize> {
-        self.tests
-            .iter()
-            .filter(|test| test.operator == "=")
-            .map(|test| test.part)
-            .collect()
-    }
-
     pub(super) fn selectivity(&self) -> f64 {
         self.selectivity
     }
