@@ -1,9 +1,7 @@
 //! Development and CI tasks. This crate depends on no other workspace crate, and no build needs it.
 //!
 //! - `cargo xtask tidy` checks the repository's rules: dependencies between crates and modules,
-//!   `unsafe` code, I/O in deterministic code, and the released API.
-//! - `cargo xtask api DIR [PREVIOUS]` prints the public Rust API of a source tree, as the listing
-//!   that `tidy` checks against.
+//!   `unsafe` code, and I/O in deterministic code.
 //! - `cargo xtask protobuf` regenerates `gateway/proto/generated`.
 //! - `cargo xtask sim --seed N --minutes M` runs more simulator seeds than CI has time for. With
 //!   `--crash`, it runs only the crash simulations, which crash each server ten times.
@@ -11,7 +9,6 @@
 
 use std::env;
 use std::ffi::OsString;
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 use std::time::{Duration, Instant};
@@ -23,8 +20,6 @@ const USAGE: &str = "\
 usage: cargo xtask <command>
 
   tidy                          check the repository's rules
-  api DIR [PREVIOUS]            print the public Rust API of the source tree in DIR; with the
-                                previous release's listing, omit the hidden items that are not in it
   protobuf                      regenerate gateway/proto/generated
   sim [--crash] [--seed N] [--minutes M]
                                 run the simulator from seed N (default 1) for M minutes (default 1);
@@ -43,8 +38,6 @@ fn main() -> ExitCode {
         .collect();
     let result = match arguments.as_slice() {
         ["tidy"] => tidy(&root()),
-        ["api", tree] => api(tree, None),
-        ["api", tree, previous] => api(tree, Some(previous)),
         ["protobuf"] => protobuf::update(&root()).map_err(|cause| format!("{cause:?}")),
         ["sim", flags @ ..] => match SimPlan::from_flags(flags) {
             Ok(plan) => sim(&root(), plan),
@@ -83,14 +76,6 @@ fn tidy(root: &Path) -> Result<(), String> {
             files.len()
         ))
     }
-}
-
-fn api(tree: &str, previous_path: Option<&str>) -> Result<(), String> {
-    let read = |path| fs::read_to_string(path).map_err(|cause| format!("read {path}: {cause}"));
-    let previous = previous_path.map(read).transpose()?;
-    let files = tidy::read_files(Path::new(tree))?;
-    print!("{}", tidy::api::list(&files, previous.as_deref())?);
-    Ok(())
 }
 
 /// The simulator's first seed, and for how long it continues with the next ones.

@@ -9,7 +9,6 @@
 //! | [`layers`] | Dependencies between the modules of a crate |
 //! | [`purity`] | I/O and clocks in deterministic code, `unsafe`, unfinished code |
 //! | [`shape`] | A file's header, name, length and width; machine-specific paths |
-//! | [`api`] | The released Rust API |
 //! | [`budgets`] | Import cycles and nonstandard wording |
 //! | [`command_names`] | Decisions by a command's name outside the command table |
 
@@ -17,7 +16,6 @@ use std::fmt;
 use std::fs;
 use std::path::Path;
 
-pub(crate) mod api;
 mod budgets;
 mod command_names;
 mod edges;
@@ -90,7 +88,6 @@ impl fmt::Display for Finding {
 /// Every finding of every rule.
 pub(crate) fn findings(files: &[File]) -> Vec<Finding> {
     let mut found = file_findings(files);
-    found.extend(api::check(files));
     found.extend(budgets::check(files));
     found.extend(layers::check(files));
     found

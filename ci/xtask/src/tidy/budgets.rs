@@ -44,7 +44,7 @@ pub(super) fn check(files: &[File]) -> Vec<Finding> {
     BUDGETS.iter().filter_map(exceeded).collect()
 }
 
-/// The engine library's files without tests and released aliases, as subsystem and code.
+/// The engine library's files without tests, as subsystem and code.
 fn subsystems(files: &[File]) -> impl Iterator<Item = (&str, &str)> {
     files.iter().filter_map(|file| {
         let module = file
@@ -55,7 +55,7 @@ fn subsystems(files: &[File]) -> impl Iterator<Item = (&str, &str)> {
         let subsystem = module
             .split('/')
             .next()
-            .filter(|subsystem| !matches!(*subsystem, "bin" | "compat"))?;
+            .filter(|subsystem| *subsystem != "bin")?;
         Some((
             subsystem,
             file.code.split("#[cfg(test)]\nmod tests {").next()?,
@@ -113,7 +113,7 @@ fn nonstandard_lines(files: &[File]) -> usize {
     };
     let sources = files
         .iter()
-        .filter(|file| file.is_rust() && !file.path.contains("compat"));
+        .filter(|file| file.is_rust());
     sources
         .flat_map(|file| prose(&file.text))
         .filter(is_nonstandard)

@@ -35,7 +35,7 @@ const FEATURES: &[(&str, &[&str])] = &[
 const BELOW_THE_LOOP: &[&str] = &["commands", "mesh", "shared_state"];
 
 /// The event loop, the request path and the crate's roots.
-const UNRESTRICTED: &[&str] = &["bin", "compat", "exec", "lib", "net", "runtime", "txn"];
+const UNRESTRICTED: &[&str] = &["bin", "exec", "lib", "net", "runtime", "txn"];
 
 pub(super) fn check(file: &File, found: &mut Vec<Finding>) {
     let Some(module) = file
@@ -74,8 +74,7 @@ pub(super) fn check(file: &File, found: &mut Vec<Finding>) {
         }
     };
     let is_forbidden = |import: &str| match allowed {
-        // `compat` supplies the re-exports of released paths.
-        _ if import == subsystem || import == "compat" || FOUNDATION.contains(&import) => false,
+        _ if import == subsystem || FOUNDATION.contains(&import) => false,
         Some(allowed) => !allowed.contains(&import),
         None => matches!(import, "runtime" | "commands"),
     };
@@ -137,7 +136,7 @@ mod tests {
         for code in [
             "use crate::runtime::core::Core;",
             "use crate::exec::context;",
-            "use crate::compat::board::SharedState;",
+            "use crate::shared_state::SharedState;",
         ] {
             assert!(
                 !is_allowed("moves/mod", code) && !is_allowed("moves/driver", code),
