@@ -2,9 +2,9 @@
 //! timestamps.
 
 use super::coordination::{Decision, RecoveryState};
+use super::error::{DamageKind, RecoveryError};
 use super::handovers::Handovers;
 use super::log_scan::Reader;
-use super::report::FAILED_ENTRY_ADVICE;
 use crate::codec::DecodeError;
 use crate::server::ShardState;
 use crate::wal::scanner::Visitor;
@@ -47,7 +47,9 @@ pub(super) struct Replayer {
     /// Entries and frame bytes processed since the last progress report.
     applied: u64,
     bytes: u64,
-    pub(super) error: Option<DecodeError>,
+    error: Option<DecodeError>,
+    /// Tells an entry that failed from one that could not be decoded.
+    error_kind: DamageKind,
     /// Present if entries may legitimately fail on replay. Otherwise a failure stops recovery.
     lenient: Option<StreamReplay>,
     diverged: Vec<(Lsn, Divergence)>,
@@ -84,6 +86,7 @@ impl Replayer {
             applied: 0,
             bytes: 0,
             error: None,
+            error_kind: DamageKind::Other,
             lenient: is_lenient.then(|| StreamReplay::new(decision.corrects(id))),
             diverged: Vec::new(),
             backlog: VecDeque::new(),
@@ -103,6 +106,16 @@ impl Replayer {
 
     pub(super) fn wants_input(&self) -> bool {
         self.error.is_none() && self.next < self.end
+    }
+
+    /// Fails if replay has met an error, which was in the segment `seq`.
+    pub(super) fn check(&self, reader: &Reader, seq: u64) -> Result<(), RecoveryError> {
+        match &self.error {
+            Some(error) => Err(reader
+                .unopened(self.id, seq, error)
+                .with_kind(self.error_kind)),
+            None => Ok(()),
+        }
     }
 
     /// The entry that waits for a handover, if any.
@@ -168,6 +181,7 @@ impl Replayer {
         } else if let Err(why) = shard.try_replay(entry, &is_wanted)?
             && !is_tolerant
         {
+            self.error_kind = DamageKind::FailedEntry;
             return Err(failed_entry(lsn, why));
         }
         Ok(Attempt::Done)
@@ -210,6 +224,7 @@ impl Replayer {
         match shard.take(entry, reference, value)? {
             Err(why) if !replay.lacks_values.get() => {
                 if self.lenient.is_none() {
+                    self.error_kind = DamageKind::FailedEntry;
                     return Err(failed_entry(lsn, why));
                 }
                 let divergence = Divergence {
@@ -230,7 +245,7 @@ impl Replayer {
 pub(super) fn failed_entry(lsn: Lsn, why: String) -> LogError {
     LogError {
         place: 0,
-        why: format!("entry {}: {}; {FAILED_ENTRY_ADVICE}", lsn.0, UserData(why)).into(),
+        why: format!("entry {}: {}", lsn.0, UserData(why)).into(),
     }
 }
 

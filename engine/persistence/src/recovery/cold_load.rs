@@ -4,7 +4,7 @@
 //! after it, which must stay in order.
 
 use super::coordination::RecoveryState;
-use super::error::{COLD_DAMAGE_ADVICE, RecoveryError};
+use super::error::{DamageKind, RecoveryError};
 use super::log_scan::Reader;
 use crate::spill::Adopter;
 use shards::Shard;
@@ -205,14 +205,10 @@ impl ColdLoader {
                 .damage(&file, offset.into(), "checksum mismatch"));
         }
         let why = format!(
-            "cannot read {}{more}; {COLD_DAMAGE_ADVICE}",
+            "cannot read {}{more}",
             Vec::from_iter(self.damaged).join(", ")
         );
-        Err(RecoveryError::damaged(
-            reader.directory.root(),
-            file,
-            offset.into(),
-            why,
-        ))
+        let error = RecoveryError::damaged(reader.directory.root(), file, offset.into(), why);
+        Err(error.with_kind(DamageKind::ColdData))
     }
 }

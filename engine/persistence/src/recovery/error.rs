@@ -1,18 +1,10 @@
 //! Recovery errors, with advice for the operator.
 
-use super::report::FAILED_ENTRY_ADVICE;
 use netio::FileFailure;
 use shards::wal::{Lsn, StreamId};
 use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
-
-/// Ends the description of damage to cold data that only a dry run finds.
-pub(crate) const COLD_DAMAGE_ADVICE: &str =
-    "restore a backup, or delete these keys and run BGREWRITEAOF";
-/// Ends the description of a damaged spill segment whose snapshot has unlogged data.
-pub(crate) const UNLOGGED_ADVICE: &str = "the WAL lacks this snapshot's data, so restore the file, \
-    or remove its folder to accept the loss";
 
 /// Why recovery failed. No existing file was changed, except that incomplete ones may have been
 /// deleted.
@@ -36,6 +28,8 @@ pub enum RecoveryError {
 /// A damaged file, and what cannot be read because of it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Damage {
+    /// What is damaged.
+    pub kind: DamageKind,
     /// The file.
     pub file: PathBuf,
     /// The offset of the corruption.
@@ -72,19 +66,20 @@ pub enum DamageKind {
     Other,
 }
 
-impl Damage {
-    /// The released struct has no field for the kind. This is the only code that derives it from
-    /// the advice.
-    #[doc(hidden)]
-    pub fn kind(&self) -> DamageKind {
-        if self.why.ends_with(COLD_DAMAGE_ADVICE) {
-            DamageKind::ColdData
-        } else if self.why.ends_with(UNLOGGED_ADVICE) {
-            DamageKind::UnloggedData
-        } else if self.why.ends_with(FAILED_ENTRY_ADVICE) {
-            DamageKind::FailedEntry
-        } else {
-            DamageKind::Other
+impl DamageKind {
+    fn advice(self) -> Option<&'static str> {
+        match self {
+            DamageKind::ColdData => {
+                Some("restore a backup, or delete these keys and run BGREWRITEAOF")
+            }
+            DamageKind::UnloggedData => Some(
+                "the WAL lacks this snapshot's data, so restore the file, or remove its folder to \
+                 accept the loss",
+            ),
+            DamageKind::FailedEntry => {
+                Some("`corewheel repair --skip` lets the server start without such entries")
+            }
+            DamageKind::Other => None,
         }
     }
 }
@@ -95,10 +90,7 @@ impl RecoveryError {
         let RecoveryError::Damaged(damage) = self else {
             return false;
         };
-        !matches!(
-            damage.kind(),
-            DamageKind::ColdData | DamageKind::UnloggedData
-        )
+        !matches!(damage.kind, DamageKind::ColdData | DamageKind::UnloggedData)
     }
 
     /// The first line, without the advice for a start that has failed.
@@ -118,12 +110,24 @@ impl RecoveryError {
         why: impl Into<String>,
     ) -> RecoveryError {
         RecoveryError::Damaged(Damage {
+            kind: DamageKind::Other,
             file,
             at,
             why: why.into(),
             directory: directory.to_owned(),
             loss: None,
         })
+    }
+
+    /// Sets the kind of a [`Damage`], and adds the advice for that kind to its description.
+    pub(crate) fn with_kind(mut self, kind: DamageKind) -> RecoveryError {
+        if let RecoveryError::Damaged(damage) = &mut self {
+            damage.kind = kind;
+            if let Some(advice) = kind.advice() {
+                damage.why = format!("{}; {advice}", damage.why);
+            }
+        }
+        self
     }
 
     /// Committed entries are missing.
@@ -135,6 +139,7 @@ impl RecoveryError {
         loss: Loss,
     ) -> RecoveryError {
         RecoveryError::Damaged(Damage {
+            kind: DamageKind::Other,
             file,
             at,
             why: why.into(),
@@ -180,6 +185,7 @@ impl fmt::Display for RecoveryError {
                 why,
                 directory,
                 loss,
+                kind: _,
             }) => {
                 write!(f, "{} is damaged at byte {at}: {why}", file.display())?;
                 if let Some(Loss {
@@ -213,6 +219,15 @@ impl std::error::Error for RecoveryError {}
 mod tests {
     use super::*;
     use shards::wal::Generation;
+
+    #[test]
+    fn the_kind_decides_the_fallback_whatever_the_description_says() {
+        let damaged = |why: &str| RecoveryError::damaged(Path::new("/data"), "f".into(), 0, why);
+        for kind in [DamageKind::ColdData, DamageKind::UnloggedData] {
+            assert!(!damaged("bad").with_kind(kind).allows_fallback());
+            assert!(damaged(kind.advice().unwrap()).allows_fallback());
+        }
+    }
 
     #[test]
     fn error_reports_offset_and_lost_entries() {

@@ -6,7 +6,7 @@
 
 use super::apply::{Applier, Replay, Replayer, failed_entry};
 use super::coordination::{Decision, RecoveryState};
-use super::error::{Loss, RecoveryError};
+use super::error::{DamageKind, Loss, RecoveryError};
 use super::log_scan::{Reader, ScanResult};
 use super::slices::load_slice;
 use crate::codec::DecodeError;
@@ -58,7 +58,9 @@ impl Running<'_> {
         let (seq, lsn) = self.pause.get().expect("the replay has paused");
         let why = "the other entry of a rename or copy is missing";
         let error = DecodeError::Damaged(failed_entry(lsn, why.into()));
-        reader.unopened(self.stream.id, seq, &error)
+        reader
+            .unopened(self.stream.id, seq, &error)
+            .with_kind(DamageKind::FailedEntry)
     }
 }
 
@@ -209,9 +211,7 @@ impl ReplayScope {
                     break;
                 }
             }
-            if let Some(error) = current.error.take() {
-                return Err(reader.unopened(stream.id, *segment, &error));
-            }
+            current.check(reader, *segment)?;
             let is_over = current.next >= current.end;
             applying = Some((current, scanner));
             if is_over {
@@ -232,9 +232,7 @@ impl ReplayScope {
             .await;
         let mut applying = clear_backlog(applying, reader, *last, &pause).await;
         applying.publish(loading);
-        if let Some(error) = applying.error.take() {
-            return Err(reader.unopened(stream.id, *last, &error));
-        }
+        applying.check(reader, *last)?;
         if applying.next < applying.end && applying.end > stream.replay_from {
             let loss = Loss {
                 stream: stream.id,

@@ -87,10 +87,6 @@ impl ReplayReport {
     }
 }
 
-/// Ends the error for a logged command that fails on replay.
-pub const FAILED_ENTRY_ADVICE: &str =
-    "`corewheel repair --skip` lets the server start without such entries";
-
 /// Marks the WALs before `generation` as repaired, so that entries which depend on lost ones are
 /// skipped. It is stored like a correction marker.
 pub fn repair_marker(generation: Generation) -> (StreamId, u16, u64) {

@@ -140,7 +140,7 @@ impl Examined<'_> {
             match dry_run(&self.inventory.directory, &self.inventory.keys) {
                 Ok(report) => self.replay = report,
                 Err(RecoveryError::Damaged(damage)) => {
-                    let kind = damage.kind();
+                    let kind = damage.kind;
                     self.replay_fault =
                         Some((kind, Fault::new(damage.file, damage.at, damage.why)));
                 }
