@@ -6,7 +6,7 @@ use std::str::FromStr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, OnceLock};
 use tracing::{Event, Subscriber};
-use tracing_subscriber::filter::{LevelFilter, Targets};
+use tracing_subscriber::filter::Targets;
 use tracing_subscriber::fmt::format::{Format, Full, Json, Writer};
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::layer::SubscriberExt;
@@ -207,38 +207,9 @@ pub fn hides_user_data() -> bool {
 }
 
 fn targets(levels: &Levels) -> Targets {
-    let given: Targets = format!("{ALWAYS}{levels}")
+    format!("{ALWAYS}{levels}")
         .parse()
-        .expect("levels are checked when they are read");
-    let renamed = with_new_names(given, RENAMED_MODULES);
-    with_new_names(renamed, MOVED_MODULES)
-}
-
-/// Applies the levels of each old module name, and of the modules within it, to the new name. A
-/// level given for a new name wins.
-fn with_new_names(given: Targets, names: &[(&str, &str)]) -> Targets {
-    let mut added = Vec::new();
-    for &(old, new) in names {
-        let inherited = given
-            .iter()
-            .filter(|(module, _)| old.starts_with(module))
-            .max_by_key(|(module, _)| module.len());
-        added.extend(
-            inherited
-                .filter(|(module, _)| !new.starts_with(module))
-                .map(|(_, level)| (new.to_owned(), level)),
-        );
-        added.extend(given.iter().filter_map(|(module, level)| {
-            Some((
-                format!("{new}::{}", module.strip_prefix(old)?.strip_prefix("::")?),
-                level,
-            ))
-        }));
-    }
-    Targets::new()
-        .with_targets(added)
-        .with_targets(given.iter())
-        .with_default(given.default_level().unwrap_or(LevelFilter::OFF))
+        .expect("levels are checked when they are read")
 }
 
 /// Formats each event as one line of text or JSON.
@@ -266,139 +237,9 @@ where
     }
 }
 
-/// The old and new names of modules that log and have moved, so that released log filters keep
-/// working.
-const MOVED_MODULES: &[(&str, &str)] = &[
-    ("corewheel::tools", "tools"),
-    ("engine::auth", "auth"),
-    ("engine::config", "config"),
-    ("engine::groups::driver", "engine::groups::requests"),
-    ("engine::moves::driver", "engine::moves"),
-    (
-        "engine::net::hot_restart::driver",
-        "engine::net::hot_restart::clients",
-    ),
-    ("engine::persistence", "persistence"),
-    (
-        "engine::psync::primary::connection::driver",
-        "engine::psync::primary::connection",
-    ),
-    (
-        "engine::psync::primary::driver",
-        "engine::psync::primary::connection",
-    ),
-    (
-        "engine::psync::replica::state::driver",
-        "engine::psync::replica::state",
-    ),
-    ("engine::replica_set::driver", "engine::replica_set"),
-    (
-        "engine::scripting::functions::driver",
-        "engine::scripting::functions",
-    ),
-    ("engine::scripting::host::driver", "engine::scripting::host"),
-    ("engine::system::merge", "persistence::records::merge"),
-];
-
-/// Likewise for an earlier renaming, which applies first.
-const RENAMED_MODULES: &[(&str, &str)] = &[
-    ("engine::audit", "engine::auth::audit"),
-    ("corewheel::beside", "corewheel::gateway_process"),
-    ("engine::dispatch", "engine::exec::dispatch"),
-    ("engine::follow::inlet", "engine::psync::replica::applier"),
-    ("engine::follow::link", "engine::psync::replica::link"),
-    ("engine::follow", "engine::psync::replica"),
-    ("engine::follower", "engine::psync::replica::state"),
-    ("engine::ground", "engine::memory::prefault"),
-    ("corewheel::handover", "corewheel::hot_restart"),
-    ("engine::libraries", "engine::scripting::functions"),
-    ("engine::listeners", "engine::net::listeners"),
-    (
-        "engine::load::home",
-        "engine::persistence::recovery::inventory",
-    ),
-    ("engine::load", "engine::persistence::recovery"),
-    ("engine::log::writer", "engine::persistence::wal::writer"),
-    ("engine::machine", "engine::runtime::server"),
-    (
-        "corewheel::offline::archive",
-        "corewheel::tools::backup::archive",
-    ),
-    (
-        "engine::replica::home",
-        "engine::psync::primary::connection",
-    ),
-    (
-        "engine::replica::keeper",
-        "engine::psync::primary::coordinator",
-    ),
-    ("engine::replica", "engine::psync::primary"),
-    ("engine::script", "engine::scripting::host"),
-    ("engine::serve::access", "engine::commands::acl"),
-    ("engine::serve::config", "engine::commands::config"),
-    ("engine::serve::debug", "engine::commands::debug"),
-    (
-        "engine::serve::replication",
-        "engine::commands::replication",
-    ),
-    ("engine::serve::server", "engine::commands::server"),
-    (
-        "engine::snapshot::keeper",
-        "engine::persistence::snapshot::coordinator",
-    ),
-    ("engine::snapshot", "engine::persistence::snapshot"),
-    ("engine::succession", "engine::net::hot_restart"),
-    ("corewheel::supervisor", "corewheel::sd_notify"),
-    ("gateway::carrier", "gateway::connection"),
-];
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn released_module_names_select_the_moved_modules() {
-        let targets = targets(
-            &"warn,engine=info,engine::follow=debug,engine::follow::inlet=off"
-                .parse()
-                .unwrap(),
-        );
-        assert!(targets.would_enable("engine::psync::replica::link", &tracing::Level::DEBUG));
-        assert!(!targets.would_enable("engine::psync::replica::applier", &tracing::Level::ERROR));
-        assert!(!targets.would_enable("engine::psync::primary", &tracing::Level::DEBUG));
-    }
-
-    #[test]
-    fn released_module_names_select_other_crates() {
-        let is_debug = |levels: &str, module| {
-            targets(&levels.parse().unwrap()).would_enable(module, &tracing::Level::DEBUG)
-        };
-        for levels in [
-            "engine=debug",
-            "engine::persistence=debug",
-            "engine::persistence::wal=debug",
-            "engine::log=debug",
-            "persistence=debug",
-        ] {
-            assert!(
-                is_debug(&format!("warn,{levels}"), "persistence::wal::writer"),
-                "{levels}"
-            );
-        }
-        assert!(!is_debug(
-            "warn,engine::persistence::wal=debug",
-            "persistence::recovery"
-        ));
-        assert!(!is_debug(
-            "engine=debug,persistence=warn",
-            "persistence::recovery"
-        ));
-        assert!(is_debug("debug,engine::persistence=warn", "auth::audit"));
-        assert!(is_debug(
-            "warn,engine::moves::driver::source=debug",
-            "engine::moves::source"
-        ));
-    }
 
     #[test]
     fn levels_parse_with_module_overrides() {
