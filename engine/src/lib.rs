@@ -7,7 +7,6 @@
 
 pub mod cluster;
 mod commands;
-mod compat;
 mod condition;
 mod connectors;
 pub mod exec;
@@ -31,6 +30,3 @@ pub mod system;
 mod tags;
 pub mod txn;
 mod watches;
-
-#[doc(hidden)]
-pub use compat::*;

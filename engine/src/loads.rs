@@ -26,7 +26,6 @@ pub(crate) type SinkId = (Db, u64);
 
 /// A query of the commands that serve loads. It takes no place in the request order, where it
 /// could wait for the very requests that wait for it.
-#[doc(hidden)]
 #[derive(Clone, Debug)]
 pub enum LoadQuery {
     /// Ends the loads of the receiver's keys.
@@ -35,7 +34,6 @@ pub enum LoadQuery {
     Await(Condition, u64),
 }
 
-#[doc(hidden)]
 #[derive(Clone, Debug)]
 pub enum Condition {
     /// The sink has misses, which are the response.
@@ -45,7 +43,6 @@ pub enum Condition {
 }
 
 /// A connector's answer to a miss.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct Fill {
     pub(crate) miss: Miss,

@@ -81,7 +81,6 @@ pub struct SharedState {
     /// The newest settings.
     pub settings: LatestSettings,
     /// The configured settings. Only a process that can be hot-restarted sets them.
-    #[doc(hidden)]
     pub settings_baseline: OnceLock<SettingsBaseline>,
     /// The audit log.
     pub audit: Audit,
@@ -90,7 +89,6 @@ pub struct SharedState {
     /// When memory and the disk will be full.
     pub outlook: CapacityForecast,
     /// When the TLS certificates expire.
-    #[doc(hidden)]
     pub certificates: CertificateExpiries,
     /// The last hour of the main metrics.
     pub(crate) history: MetricsHistory,
@@ -148,7 +146,6 @@ pub struct SharedState {
     /// Hot restart state.
     pub succession: HotRestart,
     /// The imports that have suspended expiry.
-    #[doc(hidden)]
     pub importers: Importers,
     /// See [`persistence::counter_floor`].
     pub(crate) counter_floor: Arc<AtomicU64>,
@@ -311,7 +308,6 @@ impl SharedState {
     }
 
     /// Whether the server is draining or stopping.
-    #[doc(hidden)]
     pub fn is_shutting_down(&self) -> bool {
         self.draining.load(Ordering::Acquire) || self.is_stopping()
     }
@@ -348,7 +344,6 @@ impl SharedState {
 
     /// Reports that a stopping core has sent all its writes to the replication coordinator. Returns
     /// whether all cores have.
-    #[doc(hidden)]
     pub fn report_writes_sent(&self, core: CoreId) -> bool {
         self.counters(core)
             .has_sent_final_writes

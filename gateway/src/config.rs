@@ -96,7 +96,6 @@ impl Default for RcpConfig {
 
 /// A protocol that is off until its port is set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Protocol {
     /// The etcd v3 API.
     Etcd,

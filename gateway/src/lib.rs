@@ -12,7 +12,6 @@ pub mod backups;
 mod body_timeout;
 pub mod caller;
 mod certificates;
-mod compat;
 pub mod config;
 mod connection;
 mod coordinator;
@@ -36,16 +35,11 @@ mod tenants;
 mod testing;
 mod traces;
 
-#[doc(hidden)]
-pub use compat::*;
-
 pub use caller::{Caller, Proof};
 pub use certificates::{Certify, Tls};
 pub use config::{Bound, Collector, Config, Listening, Protocol, RcpConfig, Setup};
-#[doc(hidden)]
 pub use coordinator::Coordinator;
 pub use pool::{Pool, PoolError};
-#[doc(hidden)]
 pub use store::pb as etcd_messages;
 
 use ::shards::share::Limit;
@@ -120,14 +114,12 @@ pub fn serve(
 }
 
 /// Turns the reply to `INFO` into the server's problems, each with its fix.
-#[doc(hidden)]
 pub type CheckHealth = fn(&str) -> Vec<(String, String)>;
 
 /// Like [`serve`], with the health checks for `/v1/status`.
 ///
 /// # Errors
 /// If startup fails.
-#[doc(hidden)]
 pub fn serve_with_checks(
     setup: &Setup,
     check_health: Option<CheckHealth>,

@@ -7,7 +7,6 @@ mod command;
 mod fanout;
 mod key_range;
 mod paging;
-#[doc(hidden)]
 pub mod pb;
 mod reply;
 mod watch;

@@ -48,7 +48,6 @@ impl FdChannel {
     /// # Errors
     /// If the peer has closed or does not read, or the message is longer than
     /// [`MESSAGE_BYTES_MAX`].
-    #[doc(hidden)]
     pub fn send(&self, payload: &[u8], socket: Option<BorrowedFd<'_>>) -> io::Result<()> {
         if payload.is_empty() || payload.len() > MESSAGE_BYTES_MAX {
             return Err(io::ErrorKind::InvalidInput.into());
@@ -76,7 +75,6 @@ impl FdChannel {
     /// # Errors
     /// If `recvmsg` fails. If this process is out of descriptors, the message arrives without its
     /// socket.
-    #[doc(hidden)]
     pub fn receive(&self) -> io::Result<Option<(Vec<u8>, Option<OwnedFd>)>> {
         let mut payload = vec![0; MESSAGE_BYTES_MAX];
         let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];

@@ -252,7 +252,6 @@ pub enum FileRequest {
 
 /// An open file that any worker can read without its event loop; see
 /// [`Kernel::blocking_file`](crate::Kernel::blocking_file).
-#[doc(hidden)]
 pub trait BlockingFile: Send + Sync {
     /// Like [`FileRequest::Read`], on the calling thread.
     fn read(&self, at: u64, buffer: Aligned) -> Result<Aligned, FileFailure>;
@@ -286,6 +285,8 @@ pub enum FileDone {
     Closed,
     /// Result of `Rename`.
     Renamed,
+    /// Result of a hard link.
+    Linked,
     /// Result of `Unlink`.
     Unlinked,
     /// Result of `MakeDirectory`.

@@ -217,7 +217,6 @@ pub trait Kernel: 'static {
     fn send(&mut self, conn: ConnId, bytes: &[u8]) -> Sent;
 
     /// Like [`Kernel::send`], for the concatenation of `parts`.
-    #[doc(hidden)]
     fn send_parts(&mut self, conn: ConnId, parts: &[IoSlice<'_>]) -> Sent {
         let mut sent_bytes = 0;
         for part in parts.iter().filter(|part| !part.is_empty()) {
@@ -236,14 +235,12 @@ pub trait Kernel: 'static {
 
     /// A reference to the socket, for another worker's [`Kernel::send_shared`]. This worker must
     /// not send meanwhile.
-    #[doc(hidden)]
     fn share_socket(&mut self, _conn: ConnId) -> Option<crate::SharedSocket> {
         None
     }
 
     /// Sends on another worker's socket without blocking. Returns the bytes sent: zero if the
     /// socket is full, broken or closed.
-    #[doc(hidden)]
     fn send_shared(&mut self, socket: &crate::SharedSocket, bytes: &[u8]) -> usize {
         socket.send(bytes)
     }
@@ -252,7 +249,6 @@ pub trait Kernel: 'static {
     /// without a receive buffer in between. Returns their number, which may be zero for any reason;
     /// events then deliver the input as usual. The caller must have handled every
     /// [`Event::Received`] of the connection.
-    #[doc(hidden)]
     fn receive_into(&mut self, _conn: ConnId, _into: &mut Vec<u8>, _bytes_max: usize) -> usize {
         0
     }
@@ -285,7 +281,6 @@ pub trait Kernel: 'static {
     /// Creates the hard link `to`, which must not exist and may be in another directory. Success is
     /// reported like that of a rename. Returns `false`, and no event follows, if the backend has no
     /// hard links.
-    #[doc(hidden)]
     fn link_file(
         &mut self,
         _token: u64,
@@ -296,7 +291,6 @@ pub trait Kernel: 'static {
     }
 
     /// A handle for blocking reads, which keeps the file open. `None` if the file is not open.
-    #[doc(hidden)]
     fn blocking_file(
         &self,
         _file: crate::FileId,

@@ -18,7 +18,6 @@
 mod address;
 pub mod choice;
 pub mod clock;
-mod compat;
 mod entropy;
 pub mod epoll;
 mod eventfd;
@@ -29,7 +28,6 @@ mod files;
 pub mod inherited_listeners;
 pub mod kernel;
 mod listener;
-#[doc(hidden)]
 pub mod native;
 pub mod options;
 pub mod placement;
@@ -41,28 +39,21 @@ mod slab;
 mod socket;
 mod stamp;
 mod stream;
-#[doc(hidden)]
 pub mod topology;
 pub mod uring;
-
-#[doc(hidden)]
-pub use compat::*;
 
 pub use choice::{Backend, Choice, Refused, choose};
 pub use clock::{MonotonicNs, Now, WallMs, boottime_ns};
 pub use epoll::Epoll;
 pub use facts::{Facts, Feature};
 pub use fd_passing::FdChannel;
-#[doc(hidden)]
 pub use file::BlockingFile;
 pub use file::{Aligned, FileDone, FileFailure, FileId, FileRequest, FileTraits};
 pub use files::disk_space;
-#[doc(hidden)]
 pub use files::release_unwritten;
 pub use kernel::{
     BufferId, ConnId, Event, Kernel, Listen, ListenError, ListenerId, Sent, Wait, Wake,
 };
-#[doc(hidden)]
 pub use listener::set_keepalive;
 pub use options::Options;
 pub use process::Process;

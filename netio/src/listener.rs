@@ -138,7 +138,6 @@ static TCP_SOCKETS: Mutex<Vec<(SocketAddr, Weak<OwnedFd>)>> = Mutex::new(Vec::ne
 
 /// Sets the idle time after which the kernel probes connections that this process accepts from now
 /// on. 0 turns probes off.
-#[doc(hidden)]
 pub fn set_keepalive(idle_s: u32) -> io::Result<()> {
     // The lock orders this with the creation of listeners.
     let sockets = lock(&TCP_SOCKETS);

@@ -44,7 +44,6 @@ pub fn allowed_cpus() -> io::Result<Vec<usize>> {
 
 /// Pins the calling thread to `cpu`, and sends the helpers that it starts later to `helper_cpus`.
 /// Call it before opening the I/O backend.
-#[doc(hidden)]
 pub fn pin_worker(cpu: usize, helper_cpus: &[usize]) -> io::Result<()> {
     let helper_cpus = cpu_set(helper_cpus)?;
     pin_thread(&[cpu])?;
@@ -53,7 +52,6 @@ pub fn pin_worker(cpu: usize, helper_cpus: &[usize]) -> io::Result<()> {
 }
 
 /// Starts a named thread. If the caller is a pinned worker, the thread leaves that worker's CPU.
-#[doc(hidden)]
 pub fn spawn_helper(
     name: &str,
     work: impl FnOnce() + Send + 'static,

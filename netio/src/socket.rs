@@ -13,7 +13,6 @@ pub(crate) struct Socket {
 
 /// Another worker's reference to a socket. It keeps the socket open only during a send, and never
 /// reaches a reused descriptor.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct SharedSocket(pub(crate) Target);
 

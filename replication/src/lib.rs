@@ -9,8 +9,6 @@
 //! glommio, on tokio and in the simulator.
 
 mod api;
-pub mod carrier;
-mod compat;
 mod cutter;
 mod encoding;
 mod error;
@@ -27,7 +25,6 @@ mod runtime;
 mod stream;
 
 pub use api::address::parse_peers;
-#[doc(hidden)]
 pub use api::address::{check_address, socket_path};
 pub use api::admin::{AdminError, AdminReply, AdminRequest, Digest};
 pub use api::codec::{Codec, FrameDecoder, FrameEncoder, PlainCodec};
@@ -35,43 +32,31 @@ pub use api::config::{
     Config, Discovery, InjectedBug, Limits, MEMBERS_MAX, NodeInfo, PeerSource, PeerTls,
     SECRET_BYTES_MIN, Timeouts,
 };
-#[doc(hidden)]
 pub use api::definitions::{DefinitionChange, DefinitionKey, DefinitionUpdate, Definitions};
 pub use api::groups::{
     Admission, CALL_BYTES_MAX, CallError, Directory, DirectoryEntry, GroupId, GroupRequest,
     REGISTRATION_SERVICE, Registration, Responder, Topology,
 };
 pub use api::handle::{BROADCAST_BYTES_MAX, Handle, Synced, WakeCore};
-#[doc(hidden)]
 pub use api::links::PeerSecrets;
-#[doc(hidden)]
 pub use api::message::BarrierScope;
 pub use api::message::{Batch, Event, Payload, Request, Snapshot};
-#[doc(hidden)]
 pub use api::profile::{Capacity, LargerVoter, Profile};
-#[doc(hidden)]
 pub use api::providers::{FoundPeers, PeerProvider};
-#[doc(hidden)]
 pub use api::region::{REGION_TAG, STALENESS_KEY, check_name, check_region};
 pub use api::status::{Counters, Election, Health, Member, MemberId, Role, Status};
-#[doc(hidden)]
 pub use api::stream::{
     ASYNC_MODE, CopyState, CopyStatus, CoreInput, MODE_KEY, SectionRequest, StreamBug, StreamInput,
     StreamPayload, StreamPosition, StreamSettings, WITNESS_KEY,
 };
-#[doc(hidden)]
 pub use api::supervision::{Diagnosis, Intervention, Problem, Supervision};
 pub use encoding::{Bytes, Encoding};
 pub use error::Error;
 pub use groups::Network;
-#[doc(hidden)]
 pub use groups::region::{RegionReader, RegionWriter};
 pub use host::Host;
-#[doc(hidden)]
 pub use host::unix::listen_on_socket;
 pub use log::LOG_DIR;
-#[doc(hidden)]
 pub use node::detector::Detector;
 pub use node::shard::Shard;
-#[doc(hidden)]
 pub use stream::Stream;

@@ -16,7 +16,6 @@ use std::ops::{ControlFlow, Range};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-#[doc(hidden)]
 pub use crate::groups::marker::Marker;
 
 /// A running server may append to a segment or remove it while it is read, which looks like damage.
@@ -125,7 +124,6 @@ impl Log {
     }
 
     /// Whether it is the log of an asynchronous group, whose batches have no WAL entries.
-    #[doc(hidden)]
     pub fn is_async(&self) -> bool {
         let membership = &self.recovered.state.tail.membership;
         membership.nodes.values().any(NodeInfo::is_async)
@@ -174,7 +172,6 @@ impl Log {
     }
 
     /// The notes of its markers, in order.
-    #[doc(hidden)]
     pub fn notes(&self) -> Result<Vec<Vec<u8>>, Error> {
         let mut next = self.recovered.state.base().index + 1;
         let mut notes = Vec::new();
@@ -192,7 +189,6 @@ impl Log {
 
     /// Whether it has this committed marker. If so, [`Log::replay`] reaches it even if the node had
     /// not recorded its commit.
-    #[doc(hidden)]
     pub fn confirm(&mut self, marker: &Marker) -> Result<bool, Error> {
         let entries = self.read(
             marker.index

@@ -20,7 +20,6 @@ pub trait Socket: AsyncRead + AsyncWrite + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Unpin> Socket for T {}
 
 /// A socket, its peer's address and a duplicate of its descriptor.
-#[doc(hidden)]
 pub type MovableSocket = (Box<dyn Socket>, String, Option<OwnedFd>);
 
 /// Time, randomness and the network.
@@ -41,7 +40,6 @@ pub trait Platform {
     fn accept(&self) -> Pending<'_, (Box<dyn Socket>, String)>;
     /// Like [`Platform::accept`], with a duplicate of the socket that another thread can
     /// [adopt](Platform::adopt), if the platform has threads.
-    #[doc(hidden)]
     fn accept_movable(&self) -> Pending<'_, MovableSocket> {
         Box::pin(async {
             let (socket, address) = self.accept().await?;
@@ -75,17 +73,14 @@ pub trait Disk {
     fn list<'a>(&'a self, path: &'a Path) -> Pending<'a, Vec<String>>;
     /// Allocates a range of a file, if the file system can, so that writing it needs no more space.
     /// Creates the file if it is missing.
-    #[doc(hidden)]
     fn allocate<'a>(&'a self, _path: &'a Path, _range: Range<u64>) -> Pending<'a, ()> {
         Box::pin(async { Ok(()) })
     }
     /// Opens a log segment that another thread has created, for durable writes with this alignment.
-    #[doc(hidden)]
     fn reopen<'a>(&'a self, _path: &'a Path, _alignment: u32) -> Pending<'a, Box<dyn File>> {
         Box::pin(async { Err(io::ErrorKind::Unsupported.into()) })
     }
     /// The space left for files in a directory.
-    #[doc(hidden)]
     fn free_bytes<'a>(&'a self, _path: &'a Path) -> Pending<'a, u64> {
         Box::pin(async { Err(io::ErrorKind::Unsupported.into()) })
     }

@@ -49,10 +49,8 @@ classes! {
     /// New keys.
     NEW = 10, 'n';
     /// Keys whose value a command replaces as a whole.
-    #[doc(hidden)]
     OVERWRITTEN = 14, 'o';
     /// Those of them that get a value of another type.
-    #[doc(hidden)]
     TYPE_CHANGED = 15, 'c';
     /// Publish on `__keyspace@<db>__:<key>`.
     BY_KEY = 11, 'K';
@@ -61,16 +59,12 @@ classes! {
     /// Reads of missing keys.
     MISSED = 13, 'm';
     /// Publish hash fields on `__subkeyspace@<db>__:<key>`.
-    #[doc(hidden)]
     FIELDS_BY_KEY = 16, 'S';
     /// Publish hash fields on `__subkeyevent@<db>__:<event>`.
-    #[doc(hidden)]
     FIELDS_BY_EVENT = 17, 'T';
     /// Publish on `__subkeyspaceitem@<db>__:<key>\n<field>`.
-    #[doc(hidden)]
     BY_FIELD = 18, 'I';
     /// Publish hash fields on `__subkeyspaceevent@<db>__:<event>|<key>`.
-    #[doc(hidden)]
     FIELDS_BY_EVENT_AND_KEY = 19, 'V';
 }
 
@@ -78,10 +72,8 @@ impl Classes {
     /// What `A` stands for.
     const ALL: Classes = Classes(0x3ff);
     /// The channels that name hash fields.
-    #[doc(hidden)]
     pub const WITH_FIELDS: Classes = Classes(0xf << 16);
     /// What needs the state of the keys before a command.
-    #[doc(hidden)]
     pub const DETAILED: Classes =
         Classes(Classes::WITH_FIELDS.0 | Classes::OVERWRITTEN.0 | Classes::TYPE_CHANGED.0);
 

@@ -19,7 +19,6 @@ mod reclaim;
 mod sample;
 mod shares;
 
-#[doc(hidden)]
 pub use access::Usage;
 pub(crate) use access::{AccessClock, AccessTracker, Tracking};
 pub(crate) use balance::{defer_to_spilling, share_limit, sync_ledger};

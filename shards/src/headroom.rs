@@ -105,7 +105,6 @@ impl Write<'_> {
     }
 }
 
-#[doc(hidden)]
 impl Shard {
     /// Admits this shard's part of a command or transaction by its arguments. Commands with
     /// [`Flags::AMPLIFIES`] are left out.

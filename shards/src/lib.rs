@@ -6,20 +6,16 @@
 //! server, WAL replay, replicas and the simulator all run the same code.
 
 pub mod acl;
-#[doc(hidden)]
 pub mod change_index;
-#[doc(hidden)]
 pub mod cold;
 mod collection;
 pub mod command;
-mod compat;
 mod defrag;
 pub mod events;
 pub mod evict;
 mod expire;
 mod fill_leases;
 pub mod glob;
-#[doc(hidden)]
 pub mod headroom;
 pub mod hyperloglog;
 pub mod indexing;
@@ -28,7 +24,6 @@ mod key_queue;
 mod keyspace;
 mod libraries;
 pub mod long_double;
-#[doc(hidden)]
 pub mod memcached;
 pub mod modified_keys;
 pub mod number;
@@ -37,13 +32,11 @@ pub mod partitions;
 pub mod propagation;
 mod quota;
 pub mod rdb;
-#[doc(hidden)]
 pub mod read_through;
 pub mod replay;
 mod rng;
 pub mod savepoint;
 pub mod shard;
-#[doc(hidden)]
 pub mod share;
 mod simd;
 pub mod snapshot;
@@ -56,13 +49,10 @@ mod value;
 pub mod wal;
 pub mod wheel;
 
-pub use compat::*;
-#[doc(hidden)]
 pub use shard::excerpt::Excerpt;
 
 pub use collection::PackLimits;
 pub use collection::stream::id::{EntryId, IdText};
-#[doc(hidden)]
 pub use collection::stream::producers::Window as IdmpWindow;
 pub use collection::stream::row::NodeLimits;
 pub use defrag::DefragCounts;
@@ -72,10 +62,9 @@ pub use key::{Db, Key, KeySeed, PartitionId};
 pub use libraries::{LIBRARIES, LIBRARIES_AT, Libraries, LibraryStep};
 pub use quota::{Bound, Full};
 pub use shard::SoughtIn;
-pub use shard::{Deadline, Found, Inspected, Kind, Shard, ShardConfig, Usage};
+pub use shard::{Deadline, Inspected, Kind, Shard, ShardConfig, Usage};
 pub use storage::arena::Prefaulter;
-#[doc(hidden)]
 pub use storage::item::{TAGS_MAX, TagHash, hash_tags};
 pub use storage::table::TableStats;
-#[doc(hidden)]
 pub use value::{bloom, json};
+pub use wire::slot::Slot;

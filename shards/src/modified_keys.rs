@@ -65,7 +65,6 @@ pub struct ModifiedKeys {
 }
 
 /// The database, key and name of a hash field.
-#[doc(hidden)]
 pub type ExpiredField = (Db, Box<[u8]>, Box<[u8]>);
 
 /// Orders the events that one transaction causes on several shards: by command, then by the key's

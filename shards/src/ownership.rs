@@ -21,7 +21,6 @@ pub enum State {
 }
 
 impl Ownership {
-    #[doc(hidden)]
     pub fn to_bytes(self) -> Vec<u8> {
         let (state, group) = match self.state {
             State::Owned => (0, 0),
@@ -36,7 +35,6 @@ impl Ownership {
         .concat()
     }
 
-    #[doc(hidden)]
     pub fn from_bytes([state, low, high, epoch @ ..]: [u8; 11]) -> Option<Ownership> {
         let group = u16::from_le_bytes([low, high]);
         let state =

@@ -4,9 +4,6 @@
 //! different result on a replica (`HINCRBYFLOAT`) records its effects as deterministic single-key
 //! commands. These form one atomic group.
 
-#[doc(hidden)]
-pub use crate::compat::in_propagation::*;
-
 use wire::{Args, Span};
 
 /// A reusable buffer of the commands to propagate in place of the last executed command.

@@ -51,7 +51,6 @@ pub(crate) use structure::Family;
 pub use structure::OtherKind;
 pub(crate) use template::TemplateForm;
 pub(crate) use usage::COUNTER_START;
-#[doc(hidden)]
 pub use usage::KeyUsage;
 pub use writer::Writer;
 
@@ -125,10 +124,8 @@ const FOOTER_BYTES: usize = 2 + 8;
 pub const FRAME_BYTES: usize = 1 + FOOTER_BYTES;
 
 /// The name of an auxiliary field that holds the item prefix of the next key.
-#[doc(hidden)]
 pub const ITEM_FIELD: &[u8] = b"corewheel-item";
 /// How the argument of the `PING` starts that holds an item prefix in a replication stream.
-#[doc(hidden)]
 pub const ITEM_NOTE_START: &[u8] = b"*4\r\n$15\r\ncorewheel-notes\r\n$4\r\nitem\r\n";
 
 pub(crate) const TYPE_STRING: u8 = 0;
@@ -230,7 +227,6 @@ pub fn encode_string(value: &[u8], out: &mut Vec<u8>) {
 }
 
 /// Like [`encode_string`], but faster, because it does not compress.
-#[doc(hidden)]
 pub fn encode_string_plain(value: &[u8], out: &mut Vec<u8>) {
     let from = out.len();
     let (number, version) = format_of(Dialect::default(), Type::String);
@@ -304,7 +300,6 @@ pub fn decode(payload: &[u8]) -> Result<Decoded<'_>, RdbError> {
 }
 
 /// Whether `RESTORE` accepts a payload.
-#[doc(hidden)]
 pub fn is_restorable(payload: &[u8]) -> bool {
     decode_packed(payload).is_ok()
 }

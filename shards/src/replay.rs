@@ -6,7 +6,6 @@
 //! expired in one may still be alive for the next entry of another.
 
 mod lost;
-#[doc(hidden)]
 pub mod reference;
 mod server_operation;
 mod skew;
@@ -67,7 +66,6 @@ impl Shard {
 
     /// Starts to read the cold values that replaying an entry needs. Returns whether there is
     /// nothing to wait for.
-    #[doc(hidden)]
     pub fn prefetch_entry(&self, entry: &Entry<'_>) -> bool {
         if let Body::StoreChange { name, effects } = entry.body {
             return !self.stores().has_spilled()

@@ -16,7 +16,6 @@ use wire::Args;
 impl Savepoint {
     /// Whether a command can change a record or a fill lease. `PFCOUNT` is a read that caches its
     /// result in the record.
-    #[doc(hidden)]
     pub fn must_prepare(command: &Command) -> bool {
         command.flags.has(Flags::WRITE)
             || (command.flags.has(Flags::READONLY) && command.flags.has(Flags::MAY_REPLICATE))
@@ -39,7 +38,6 @@ impl Savepoint {
     /// Like [`Savepoint::prepare`], on one of the shards of a command's keys. It also returns
     /// `false` if a large collection would move from this shard to another, and take its undo log
     /// along.
-    #[doc(hidden)]
     pub fn prepare_part(
         &mut self,
         shard: &mut Shard,

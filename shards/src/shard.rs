@@ -48,20 +48,14 @@ mod system;
 mod transfer;
 mod write;
 
-pub use crate::compat::in_shard::*;
 pub use crate::evict::Usage;
 pub use crate::storage::record::{Deadline, Kind, MalformedRecord};
-#[doc(hidden)]
 pub use crate::value::Type;
-#[doc(hidden)]
 pub use items::{ItemPlace, TaggedKeys};
-#[doc(hidden)]
 pub use prefetch::SoughtIn;
 pub use read::Inspected;
-#[doc(hidden)]
 pub use read::KeyView;
 pub use scan::Cursor;
-#[doc(hidden)]
 pub use short::HashedKey;
 
 pub(crate) use change_index::PartitionKeys;
@@ -310,7 +304,6 @@ impl Shard {
 
     /// The handle that prefaults the memory this shard will use next; see
     /// [`Prefaulter::prepare_next`].
-    #[doc(hidden)]
     pub fn prefaulter(&self) -> Prefaulter {
         self.heap.prefaulter()
     }

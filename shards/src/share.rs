@@ -14,7 +14,6 @@ use wire::error::SHARE_USED_UP;
 
 /// Who is charged.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[non_exhaustive]
 pub enum Tenant {
     /// A user whose credentials were verified.
     User(Arc<[u8]>),
@@ -69,7 +68,6 @@ pub struct Refusal {
 
 /// The state of a resource, for metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Usage {
     /// The resource.
     pub name: &'static str,

@@ -8,18 +8,14 @@ use std::sync::LazyLock;
 use store::{Outcome, Scope, Value};
 use wire::Reply;
 
-#[doc(hidden)]
 pub use crate::store_host::{Layouts, StoreCounts};
 pub use crate::store_host::{ServiceCommand, partition_of};
-#[doc(hidden)]
 pub use store::layout::STORES_MAX;
-#[doc(hidden)]
 pub use store::limits::{Allocation, Allowance, TransientBudget, TransientUsage};
 pub use store::{
     Access, Accesses, Attempt, Authorizer, KeyRange, Revision, Snapshot, StoreId, Stores, Wait,
     Waiters,
 };
-#[doc(hidden)]
 pub use store::{Erasure, Tally};
 
 impl ServiceCommand {
@@ -54,7 +50,6 @@ impl ServiceCommand {
 }
 
 /// The error for a command or feature that promises more than an asynchronous group gives.
-#[doc(hidden)]
 pub fn needs_sync_replication(what: &str) -> String {
     format!(
         "ERR {what} is not available with --replication async, where a failover can lose writes"

@@ -5,9 +5,7 @@
 //! failure. A test drives the event loops with [`World::ask`], [`World::run_until`] or
 //! [`World::pass`].
 
-#[doc(hidden)]
 pub mod cold;
-#[doc(hidden)]
 pub mod collections;
 pub mod crash;
 pub mod drift;

@@ -4,14 +4,9 @@
 //! every worker, so changes are atomic and serialized. The request path takes no lock: each
 //! connection holds its [`User`] and a flag that skips the ACL check for unrestricted users. The
 //! engine persists the users as system records.
-//!
-//! This crate is internal and unstable. Released items keep their paths in `engine`.
-
-#![doc(hidden)]
 
 mod acl_log;
 pub mod audit;
-mod compat;
 mod jwt;
 mod lockout;
 mod password;

@@ -6,7 +6,6 @@
 //! A rule can also give a SCRAM verifier, for SQL clients. Logins with either slow kind run outside
 //! the event loop; see [`super::Verifier`].
 
-use super::compat::Argon2Hash;
 use super::scram::Scram;
 use argon2::{Algorithm, Argon2, Params, Version};
 use base64::Engine;
@@ -20,26 +19,15 @@ use std::fmt;
 pub enum Password {
     /// Unsalted SHA-256.
     Sha256([u8; 32]),
-    /// Salted, and slow to compute: Argon2id, or a SCRAM verifier.
+    /// Salted, and slow to compute.
     Argon2id(Argon2Hash),
-}
-
-/// A [`Password`] by its hash function.
-pub(crate) enum Scheme<'a> {
-    Sha256(&'a [u8; 32]),
-    Argon2id(&'a Argon2Parts),
-    Scram(&'a Scram),
-}
-
-/// A salted hash that is slow to compute.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum SlowHash {
-    Argon2(Argon2Parts),
+    /// A SCRAM verifier, which is also salted and slow to compute.
     Scram(Scram),
 }
 
+/// An Argon2id hash, with its salt and costs.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Argon2Parts {
+pub struct Argon2Hash {
     memory_kib: u32,
     passes: u32,
     lanes: u32,
@@ -55,7 +43,7 @@ const SALT_BYTES: usize = 16;
 const HASH_BYTES: usize = 32;
 
 impl Password {
-    /// The greatest SHA-256 hash. All Argon2id hashes sort after it.
+    /// The greatest SHA-256 hash. All slow hashes sort after it.
     pub(super) const SHA256_MAX: Password = Password::Sha256([u8::MAX; 32]);
 
     /// Hashes a password with SHA-256.
@@ -74,7 +62,7 @@ impl Password {
         SystemRandom::new()
             .fill(&mut salt)
             .expect("the system RNG is available");
-        let mut slow = Argon2Parts {
+        let mut slow = Argon2Hash {
             memory_kib: 19 * 1024,
             passes: 2,
             lanes: 1,
@@ -82,7 +70,7 @@ impl Password {
             hash: vec![0; HASH_BYTES],
         };
         slow.hash = slow.compute(plaintext);
-        Password::slow(SlowHash::Argon2(slow))
+        Password::Argon2id(slow)
     }
 
     /// Parses the text after `#` in a rule: 64 lowercase hexadecimal digits,
@@ -91,10 +79,9 @@ impl Password {
     pub fn parse(text: &[u8]) -> Option<Password> {
         if text.contains(&b'$') {
             let text = std::str::from_utf8(text).ok()?;
-            let slow = Argon2Parts::parse(text)
-                .map(SlowHash::Argon2)
-                .or_else(|| Scram::parse(text).map(SlowHash::Scram))?;
-            return Some(Password::slow(slow));
+            return Argon2Hash::parse(text)
+                .map(Password::Argon2id)
+                .or_else(|| Scram::parse(text).map(Password::Scram));
         }
         let digit = |byte: u8| match byte {
             b'0'..=b'9' => Some(byte - b'0'),
@@ -113,10 +100,10 @@ impl Password {
 
     /// The text after `#` in a rule.
     pub fn text(&self) -> String {
-        match self.scheme() {
-            Scheme::Sha256(hash) => hash.iter().map(|byte| format!("{byte:02x}")).collect(),
-            Scheme::Scram(verifier) => verifier.to_string(),
-            Scheme::Argon2id(Argon2Parts {
+        match self {
+            Password::Sha256(hash) => hash.iter().map(|byte| format!("{byte:02x}")).collect(),
+            Password::Scram(verifier) => verifier.to_string(),
+            Password::Argon2id(Argon2Hash {
                 memory_kib,
                 passes,
                 lanes,
@@ -132,7 +119,7 @@ impl Password {
 
     /// Whether this is a SCRAM verifier.
     pub fn is_scram(&self) -> bool {
-        matches!(self.scheme(), Scheme::Scram(_))
+        matches!(self, Password::Scram(_))
     }
 
     /// Compares two SHA-256 hashes in constant time.
@@ -145,10 +132,10 @@ impl Password {
 
     /// Whether this is a hash of `plaintext`. Slow for Argon2id.
     pub fn is_of(&self, plaintext: &[u8]) -> bool {
-        match self.scheme() {
-            Scheme::Sha256(_) => self.is_same(&Password::sha256(plaintext)),
-            Scheme::Argon2id(slow) => constant_time_eq(&slow.hash, &slow.compute(plaintext)),
-            Scheme::Scram(verifier) => verifier.accepts(plaintext),
+        match self {
+            Password::Sha256(_) => self.is_same(&Password::sha256(plaintext)),
+            Password::Argon2id(slow) => constant_time_eq(&slow.hash, &slow.compute(plaintext)),
+            Password::Scram(verifier) => verifier.accepts(plaintext),
         }
     }
 }
@@ -162,7 +149,7 @@ pub(super) fn constant_time_eq(one: &[u8], other: &[u8]) -> bool {
             == 0
 }
 
-impl Argon2Parts {
+impl Argon2Hash {
     fn compute(&self, plaintext: &[u8]) -> Vec<u8> {
         let params = Params::new(
             self.memory_kib,
@@ -179,7 +166,7 @@ impl Argon2Parts {
         hash
     }
 
-    fn parse(text: &str) -> Option<Argon2Parts> {
+    fn parse(text: &str) -> Option<Argon2Hash> {
         let ["", "argon2id", "v=19", costs, salt, hash] = text.split('$').collect::<Vec<_>>()[..]
         else {
             return None;
@@ -200,7 +187,7 @@ impl Argon2Parts {
         let hash = STANDARD_NO_PAD.decode(hash).ok()?;
         let is_sound = (8..=64).contains(&salt.len()) && (16..=64).contains(&hash.len());
         let is_possible = Params::new(memory_kib, passes, lanes, Some(hash.len())).is_ok();
-        (is_sound && is_possible).then_some(Argon2Parts {
+        (is_sound && is_possible).then_some(Argon2Hash {
             memory_kib,
             passes,
             lanes,

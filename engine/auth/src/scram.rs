@@ -16,7 +16,7 @@ const ITERATIONS_MAX: u32 = 100_000;
 const CLIENT_KEY_PREFIX: &[u8] = b"scram-client-key:";
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Scram {
+pub struct Scram {
     iterations: NonZeroU32,
     salt: Vec<u8>,
     stored_key: [u8; 32],

@@ -43,60 +43,26 @@ pub enum Bug {
     MoveAbortedInDoubt,
     /// Commands that run while their partition is copied do not reach the target.
     MoveTailDropped,
-}
 
-impl Bug {
-    /// The faults that show without clock drift between cores.
-    pub const ALL: [Bug; 12] = [
-        Bug::SyncSkipped,
-        Bug::AckedBeforeSync,
-        Bug::DamageTakenForTornTail,
-        Bug::DirectorySyncForgotten,
-        Bug::EntryReplayedTwice,
-        Bug::ReadNotParked,
-        Bug::SyncErrorIgnored,
-        Bug::HoldsReleasedEarly,
-        Bug::HalfTransactionKept,
-        Bug::ClockFloorForgotten,
-        Bug::TailNotSyncedAfterKill,
-        Bug::CutTakenForSafe,
-    ];
-}
+    // The coordination of cores.
+    /// A receiver returns credit without waking the sender that waits for it.
+    CreditReturnedSilently,
+    /// A script that must be rerun keeps its writes on all of its shards but one.
+    OnlyFirstShardRolledBack,
+    /// A barrier completes although it covers a write that has a part on a core outside it.
+    BarrierNeverWidened,
+    /// A script that is rolled back also discards the WAL entries of the earlier ones in its round.
+    RollbackDropsEarlierScripts,
+    /// The sync journal is deleted before its users have synced their segments.
+    JournalDeletedEarly,
+    /// Recovery deletes the sync journal without writing its frames to the segments.
+    JournalNotWrittenBack,
+    /// A rename is logged by reference although a snapshot separates its two partitions.
+    ReferenceAcrossSnapshot,
+    /// A pipelined script runs in its round although an earlier one has left it to be rerun.
+    RoundMemberOvertakes,
 
-/// Whether this fault is in place on this thread.
-#[cfg(not(feature = "planted"))]
-#[inline]
-pub const fn is_injected(_bug: Bug) -> bool {
-    false
-}
-
-#[cfg(feature = "planted")]
-thread_local! {
-    static INJECTED: std::cell::Cell<Option<Bug>> = const { std::cell::Cell::new(None) };
-}
-
-/// Whether this fault is in place on this thread.
-#[cfg(feature = "planted")]
-pub fn is_injected(bug: Bug) -> bool {
-    INJECTED.get() == Some(bug)
-}
-
-/// Does something with this fault in place on this thread, or with none.
-#[cfg(feature = "planted")]
-pub fn with<T>(bug: Option<Bug>, what: impl FnOnce() -> T) -> T {
-    struct Restore(Option<Bug>);
-    impl Drop for Restore {
-        fn drop(&mut self) {
-            INJECTED.set(self.0);
-        }
-    }
-    let _restore = Restore(INJECTED.replace(bug));
-    what()
-}
-
-/// An injectable bug of the spill log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SpillBug {
+    // The spill log.
     /// A prefetched value stays after its entry is released, and is given to the next owner of the
     /// ID.
     ReadOutlivesEntry,
@@ -129,76 +95,30 @@ pub enum SpillBug {
 /// Whether this fault is in place on this thread.
 #[cfg(not(feature = "planted"))]
 #[inline]
-pub const fn spill_bug(_bug: SpillBug) -> bool {
+pub const fn is_injected(_bug: Bug) -> bool {
     false
 }
 
 #[cfg(feature = "planted")]
 thread_local! {
-    /// The spill log's fault on this thread.
-    pub static SPILL_BUG: std::cell::Cell<Option<SpillBug>> = const { std::cell::Cell::new(None) };
+    static INJECTED: std::cell::Cell<Option<Bug>> = const { std::cell::Cell::new(None) };
 }
 
 /// Whether this fault is in place on this thread.
 #[cfg(feature = "planted")]
-pub fn spill_bug(bug: SpillBug) -> bool {
-    SPILL_BUG.get() == Some(bug)
+pub fn is_injected(bug: Bug) -> bool {
+    INJECTED.get() == Some(bug)
 }
 
-/// An injectable bug in the coordination of cores. [`Bug`] is released, and cannot grow.
-#[doc(hidden)]
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum CrossCoreBug {
-    /// A receiver returns credit without waking the sender that waits for it.
-    CreditReturnedSilently,
-    /// A script that must be rerun keeps its writes on all of its shards but one.
-    OnlyFirstShardRolledBack,
-    /// A barrier completes although it covers a write that has a part on a core outside it.
-    BarrierNeverWidened,
-    /// A script that is rolled back also discards the WAL entries of the earlier ones in its round.
-    RollbackDropsEarlierScripts,
-    /// The sync journal is deleted before its users have synced their segments.
-    JournalDeletedEarly,
-    /// Recovery deletes the sync journal without writing its frames to the segments.
-    JournalNotWrittenBack,
-    /// A rename is logged by reference although a snapshot separates its two partitions.
-    ReferenceAcrossSnapshot,
-    /// A pipelined script runs in its round although an earlier one has left it to be rerun.
-    RoundMemberOvertakes,
-}
-
-/// Whether this fault is in place on this thread.
-#[doc(hidden)]
-#[cfg(not(feature = "planted"))]
-#[inline]
-pub const fn cross_core_bug(_bug: CrossCoreBug) -> bool {
-    false
-}
-
+/// Runs `what` with this fault in place on this thread, or with none.
 #[cfg(feature = "planted")]
-thread_local! {
-    static CROSS_CORE_BUG: std::cell::Cell<Option<CrossCoreBug>> =
-        const { std::cell::Cell::new(None) };
-}
-
-/// Whether this fault is in place on this thread.
-#[doc(hidden)]
-#[cfg(feature = "planted")]
-pub fn cross_core_bug(bug: CrossCoreBug) -> bool {
-    CROSS_CORE_BUG.get() == Some(bug)
-}
-
-/// Does something with this fault in place on this thread.
-#[doc(hidden)]
-#[cfg(feature = "planted")]
-pub fn with_cross_core_bug<T>(bug: CrossCoreBug, what: impl FnOnce() -> T) -> T {
-    struct Restore(Option<CrossCoreBug>);
+pub fn with_bug<T>(bug: impl Into<Option<Bug>>, what: impl FnOnce() -> T) -> T {
+    struct Restore(Option<Bug>);
     impl Drop for Restore {
         fn drop(&mut self) {
-            CROSS_CORE_BUG.set(self.0);
+            INJECTED.set(self.0);
         }
     }
-    let _restore = Restore(CROSS_CORE_BUG.replace(Some(bug)));
+    let _restore = Restore(INJECTED.replace(bug.into()));
     what()
 }

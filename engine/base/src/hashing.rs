@@ -1,5 +1,5 @@
 //! Hash tables for the request path, where the standard hasher costs more than the lookup. Each has
-//! a random seed, as the keyspace does. Unstable: this module may change in any release.
+//! a random seed, as the keyspace does.
 
 use foldhash::fast::RandomState;
 

@@ -1,14 +1,8 @@
 //! What every part of the engine builds on: core IDs, requests, clocks and the mesh between cores.
-//!
-//! This crate is internal and unstable. Released items keep their paths in `engine`.
-
-#![doc(hidden)]
 
 pub mod clock;
-pub mod compat;
 pub mod coordinator;
 pub mod fault_injection;
-#[doc(hidden)]
 pub mod hashing;
 pub mod host_memory;
 pub mod mesh;

@@ -4,8 +4,6 @@
 //! setting. As in 0.2.0, those that have no field there follow the inert parameters in
 //! [`Settings::inert`], as name and text. Only this module reads or writes those entries.
 
-mod renamed;
-
 use crate::redis_conf::directives::without_effect;
 use crate::settings::extended::{ADAPTIVE, ExtendedSettings};
 use crate::settings::{INERT, Settings};
@@ -15,7 +13,6 @@ use std::str::FromStr;
 /// The entry for `maxmemory-policy` that refines either LRU policy.
 const LRM: &str = "lrm";
 
-#[doc(hidden)]
 impl Settings {
     /// The settings that have no field in this type.
     ///

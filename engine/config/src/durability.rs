@@ -181,7 +181,6 @@ impl DurabilityPolicy {
     }
 
     /// Whether reads in any namespace must wait for the data they return to commit.
-    #[doc(hidden)]
     pub fn reads_await_commit(&self) -> bool {
         self.levels().any(Level::holds_parts)
     }

@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 /// An unusable configuration. A `location` is a file and line, an environment variable or a flag.
 /// Messages never contain passwords.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum ConfigError {
     /// A configuration file cannot be read.
     #[error("cannot read {}: {reason}", path.display())]
@@ -57,7 +56,6 @@ impl ConfigError {
 
 /// Why one setting was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum SettingError {
     /// No setting has this name.
     #[error("no such setting{}", suggestion(.0))]

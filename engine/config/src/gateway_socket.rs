@@ -135,7 +135,6 @@ impl GatewaySocket {
     }
 
     /// What other nodes present to this node's SQL query worker. It does not reveal the secret.
-    #[doc(hidden)]
     pub fn worker_token(&self) -> String {
         let key = hmac::Key::new(hmac::HMAC_SHA256, self.secret.as_bytes());
         hmac::sign(&key, b"worker")

@@ -108,7 +108,6 @@ impl Keyring {
     }
 
     /// Lists the key numbers for messages: `no key was given`, `the keys given are 1 and 2`.
-    #[doc(hidden)]
     pub fn describe(&self) -> String {
         let numbers: Vec<String> = self.0.keys().map(u32::to_string).collect();
         match &numbers[..] {

@@ -1,8 +1,4 @@
 //! Command-line arguments, configuration files and runtime settings.
-//!
-//! This crate is internal and unstable. Released items keep their paths in `engine`.
-
-#![doc(hidden)]
 
 pub mod archive;
 pub mod args;
@@ -16,20 +12,17 @@ pub mod durability;
 mod error;
 pub mod gateway_socket;
 pub mod keyring;
-#[doc(hidden)]
 pub mod memcached;
 pub mod namespaces;
 mod password_file;
 pub mod placement;
 pub mod protection;
-#[doc(hidden)]
 pub mod read_through;
 pub mod redis_conf;
 pub mod replica_set;
 pub mod settings;
 mod text_file;
 pub mod tls;
-#[doc(hidden)]
 pub mod value_compression;
 mod xml;
 

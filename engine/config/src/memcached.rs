@@ -32,7 +32,6 @@ impl Default for MemcachedSettings {
 
 impl Settings {
     /// Where the memcached port listens.
-    #[doc(hidden)]
     pub fn memcached_addresses(&self) -> Vec<SocketAddr> {
         match self.extended().memcached.port {
             0 => Vec::new(),

@@ -18,7 +18,6 @@ pub struct Archive {
 }
 
 /// A deletion of unarchived WAL.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Gap {
     /// When it happened, in Unix milliseconds.
@@ -82,13 +81,11 @@ impl Archive {
     }
 
     /// Records the last gap, which may be from before the server started.
-    #[doc(hidden)]
     pub fn set_last_gap(&self, gap: Gap) {
         *self.last_gap.lock().expect("the lock is not poisoned") = Some(gap);
     }
 
     /// The last gap, if there was one.
-    #[doc(hidden)]
     pub fn last_gap(&self) -> Option<Gap> {
         *self.last_gap.lock().expect("the lock is not poisoned")
     }

@@ -69,7 +69,6 @@ impl DataDir {
     }
 
     /// The last configured [`disk-limit`](config::disk_limit).
-    #[doc(hidden)]
     pub fn disk_limit(&self) -> PathBuf {
         self.root.join(config::disk_limit::FILE_NAME)
     }
@@ -108,7 +107,6 @@ impl DataDir {
     }
 
     /// The [sync journal](crate::wal::journal).
-    #[doc(hidden)]
     pub fn journal(&self) -> PathBuf {
         self.log().join(JOURNAL_NAME)
     }
@@ -119,7 +117,6 @@ impl DataDir {
     ///
     /// # Errors
     /// If the directory is new or in use, or its file system cannot do that.
-    #[doc(hidden)]
     pub fn release_unused_wal_space(&self) -> std::io::Result<()> {
         let lock = std::fs::File::open(self.lock())?;
         lock.try_lock()?;
@@ -162,7 +159,6 @@ impl DataDir {
 
     /// Whether a server has used the directory, even if the `node` file is lost. Blocks on the file
     /// system.
-    #[doc(hidden)]
     pub fn is_used(&self) -> bool {
         self.node().exists()
             || names_in(&self.log()).any(|name| is_log_file(&name))
@@ -170,7 +166,6 @@ impl DataDir {
     }
 
     /// Whether the last run or a snapshot has left spill segments. Blocks on the file system.
-    #[doc(hidden)]
     pub fn has_cold_data(&self) -> bool {
         let has_segments =
             |id| names_in(&self.snapshot(id)).any(|name| LinkedSegment::of_name(&name).is_some());

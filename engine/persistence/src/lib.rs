@@ -1,15 +1,9 @@
 //! The data directory: WAL, snapshots and recovery.
-//!
-//! This crate is internal and unstable. Released items keep their paths in `engine`.
-
-#![doc(hidden)]
 
 pub mod archive;
 pub mod asynchronous;
 pub mod codec;
 pub mod commit;
-mod compat;
-#[doc(hidden)]
 pub mod counter_floor;
 pub mod data_dir;
 pub mod graph_file;

@@ -10,12 +10,6 @@ pub enum Scanner {
     Replica,
     /// A move to another group.
     Move,
-}
-
-/// [`Scanner`] is a released type, which cannot get another variant.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ScanUser {
-    Scanner(Scanner),
     /// The full sync of a member of an asynchronous group.
     Follower,
 }
@@ -23,17 +17,13 @@ pub(crate) enum ScanUser {
 /// Allows one scan of a shard at a time.
 #[derive(Debug, Default)]
 pub struct ScanLock {
-    holder: Option<ScanUser>,
-    waiting: Option<ScanUser>,
+    holder: Option<Scanner>,
+    waiting: Option<Scanner>,
 }
 
 impl ScanLock {
     /// Tries to lock for the next partition. On failure, `who` is next in line and must retry.
     pub fn enter(&mut self, who: Scanner) -> bool {
-        self.enter_as(ScanUser::Scanner(who))
-    }
-
-    pub(crate) fn enter_as(&mut self, who: ScanUser) -> bool {
         let is_free = self.holder.is_none() && self.waiting.is_none_or(|waiting| waiting == who);
         if is_free {
             self.holder = Some(who);
@@ -46,10 +36,6 @@ impl ScanLock {
 
     /// Releases the lock, or stops waiting for it.
     pub fn leave(&mut self, who: Scanner) {
-        self.leave_as(ScanUser::Scanner(who));
-    }
-
-    pub(crate) fn leave_as(&mut self, who: ScanUser) {
         self.holder = self.holder.filter(|holder| *holder != who);
         self.waiting = self.waiting.filter(|waiting| *waiting != who);
     }

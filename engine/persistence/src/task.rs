@@ -33,7 +33,6 @@ const BUDGET_NS: u64 = 2_000_000;
 
 /// What a task waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Rest {
     /// A file I/O completion.
     Files,

@@ -2,10 +2,7 @@
 //! clusters. See `docs/internals/change-index.md`.
 //!
 //! Each core of a leader has one `sender` task per link on the replication shard. Any node runs a
-//! `receiver` for such a connection, and passes its pages to the cores that own them. Unstable:
-//! this crate may change in any release.
-
-#![doc(hidden)]
+//! `receiver` for such a connection, and passes its pages to the cores that own them.
 
 pub mod edits;
 mod paths;

@@ -23,7 +23,6 @@ const READ_THROUGH_SUSPENDED: &str = "this data was restored, recovered or copie
     --discard-keys`, or `corewheel region resume --nothing-lost` if it was only moved";
 
 /// The error of a sink that predates a fork, with the steps for its kind.
-#[doc(hidden)]
 pub fn why_suspended(sink: &Sink) -> &'static str {
     match sink.read_through {
         Some(_) => READ_THROUGH_SUSPENDED,

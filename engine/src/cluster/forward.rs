@@ -10,7 +10,6 @@
 //! and a big-endian `u64` select a member of this group.
 
 use super::Node;
-pub use crate::compat::in_forward::start;
 use config::gateway_socket::GatewaySocket;
 use replication::{GroupId, MemberId};
 use rustix::net::sockopt::socket_peercred;
@@ -28,8 +27,14 @@ const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 /// Tells the gateway that this node leads.
 const LOCAL_LEADER_REPLY: &[u8] = b"+ME\r\n";
 
+/// Starts the threads that route the gateway's connections.
+pub fn start(node: impl Node + Clone + Send + 'static, gateway: &GatewaySocket) -> io::Result<()> {
+    listen(node.clone(), gateway.clone(), false)?;
+    listen(node, gateway.clone(), true)
+}
+
 /// Starts the thread of the `.route` socket if `is_routed`, or else of the `.leader` socket.
-pub(crate) fn listen(
+fn listen(
     node: impl Node + Send + 'static,
     gateway: GatewaySocket,
     is_routed: bool,

@@ -9,8 +9,6 @@ mod failover;
 pub mod forward;
 pub(crate) mod report;
 
-#[doc(hidden)]
-pub use crate::compat::moved::in_cluster::*;
 pub(crate) use failover::switch_message;
 
 use crate::replica_set::ReplicaSet;
@@ -27,7 +25,7 @@ use std::ops::Deref;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 /// What reports and the forwarding threads read from the rest of the server.
-pub(crate) trait Node {
+pub trait Node {
     fn replica_set(&self) -> &ReplicaSet;
 
     /// The map of a sharded cluster.
@@ -74,7 +72,6 @@ impl ClusterState {
     }
 
     /// What the requested recovery does with the counters.
-    #[doc(hidden)]
     pub fn recovery_counters(&self) -> Option<Counters> {
         self.recovery.get().copied()
     }

@@ -419,7 +419,6 @@ impl<K: Kernel> Core<K> {
             CoreMessage::Unlock(commit) => self.on_commit(*commit, None),
             CoreMessage::Commit(commit, pushes) => self.on_commit(*commit, pushes),
             CoreMessage::Committed { txn, output } => self.on_committed(txn, from, output),
-            CoreMessage::Release(txn) => self.release_locks(txn),
             CoreMessage::Part(txn) => self.schedule(txn.arrive(self.id, self.now_ms())),
             CoreMessage::PartReply(slot, range) => self.on_part_reply(
                 from,

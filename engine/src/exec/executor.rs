@@ -16,7 +16,6 @@ use crate::psync::primary::Effects;
 use crate::pubsub::keyspace_events::KeyspaceEvents;
 use crate::shared_state::SharedState;
 use crate::txn::locks::KeyLocks;
-#[doc(hidden)]
 pub use base::request::Job;
 use base::slot_map::{CoreId, SlotMap};
 use config::settings::Settings;
@@ -419,7 +418,6 @@ impl Executor {
     }
 
     /// Forces tracing of the next request.
-    #[doc(hidden)]
     pub fn trace_next(&mut self) {
         self.notices_next = true;
         self.heat.force_sample();
@@ -442,7 +440,6 @@ impl Executor {
     }
 
     /// Evicts keys if needed and allowed. Returns whether memory is available.
-    #[doc(hidden)]
     pub fn ensure_capacity(&mut self, now: u64) -> bool {
         let has_room = self.shard.make_room(now);
         if self.journal.is_on() || self.effects.is_on() {

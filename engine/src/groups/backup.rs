@@ -35,7 +35,6 @@ pub enum BackupStep {
 pub type BackupRunner = Arc<dyn Fn(BackupStep) -> Result<String, String> + Send + Sync>;
 
 /// Like [`BackupStep::Manifest`], with the restore point.
-#[doc(hidden)]
 pub type ManifestWriter =
     Arc<dyn Fn(Vec<(String, String)>, RestorePoint) -> Result<String, String> + Send + Sync>;
 
@@ -76,7 +75,6 @@ impl Backups {
     }
 
     /// Lets this node write manifests that have a restore point. Without it, they have none.
-    #[doc(hidden)]
     pub fn set_manifest_writer(&self, writer: ManifestWriter) {
         self.manifest_writer.get_or_init(|| writer);
     }

@@ -23,8 +23,6 @@ mod tests;
 pub(crate) mod upgrade;
 mod weights;
 
-#[doc(hidden)]
-pub use crate::compat::moved::in_groups::*;
 pub use control::{read_map, update_map};
 pub(crate) use operations::{CoreReply, Profile};
 pub(crate) use requests::{Action, Context, GroupRequests, encoded, publish_view};

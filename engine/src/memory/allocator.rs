@@ -42,7 +42,6 @@ unsafe extern "C" {
 }
 
 /// mimalloc, without its slower aligned entry point where the alignment is that of every block.
-#[doc(hidden)]
 pub struct Allocator;
 
 // SAFETY: every block of mimalloc is aligned to a word, and may be freed or resized whichever

@@ -3,7 +3,6 @@
 //! A background thread takes the samples, because a core must not block on an unresponsive disk.
 
 use super::Server;
-pub use crate::compat::in_capacity_forecast::watch;
 use config::settings::Settings;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -56,7 +55,7 @@ fn full_in_s(growth: f64, available_bytes: u64) -> Option<u64> {
 }
 
 /// Starts the sampling thread, which exits when the server stops.
-pub(crate) fn start(shared: Arc<impl Server>, settings: &Settings) -> std::io::Result<()> {
+pub fn start(shared: Arc<impl Server>, settings: &Settings) -> std::io::Result<()> {
     let dir = settings.dir.clone();
     std::thread::Builder::new()
         .name("outlook".to_owned())

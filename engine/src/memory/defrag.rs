@@ -45,7 +45,7 @@ const CATCH_UP_NS_MAX: u64 = 500_000;
 
 /// Process-wide inputs of all cores' schedulers.
 #[derive(Debug, Default)]
-pub(crate) struct DefragSignals {
+pub struct DefragSignals {
     waste_bytes: AtomicU64,
     /// The process holds nearly all available memory.
     is_urgent: AtomicBool,

@@ -1,7 +1,6 @@
 //! Enforces `maxmemory` across the cores, and schedules compression and defragmentation.
 
 pub(crate) mod allocator;
-#[doc(hidden)]
 pub mod capacity_forecast;
 pub(crate) mod compression;
 mod defrag;
@@ -12,21 +11,16 @@ pub(crate) mod reserve;
 pub(crate) mod sql;
 pub(crate) mod transient;
 
-#[doc(hidden)]
-pub use crate::compat::in_memory::*;
-#[doc(hidden)]
 pub use allocator::Allocator;
-#[doc(hidden)]
 pub use base::host_memory::{
     available_bytes, default_bytes_max, free_bytes, machine_bytes, resident_bytes,
 };
-pub(crate) use defrag::DefragSignals;
-pub use defrag::DefragStats;
 use defrag::Defragmenter;
+pub use defrag::{DefragSignals, DefragStats};
 use shards::Shard;
 
 /// The process-wide state that the background threads read and update.
-pub(crate) trait Server: Send + Sync + 'static {
+pub trait Server: Send + Sync + 'static {
     /// The memory of all cores, as of their last periodic ticks.
     fn used_bytes(&self) -> u64;
     /// The size of the data in the spill logs.

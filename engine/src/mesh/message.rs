@@ -1,7 +1,5 @@
 //! The messages that cores send to each other.
 
-#[doc(hidden)]
-pub use crate::compat::messages::MeshMessage;
 use crate::exec::blocking::WaitStep;
 use crate::mesh::scatter_gather::{CoreQuery, CoreResponse};
 use crate::psync::primary::Message as PsyncMessage;
@@ -15,10 +13,8 @@ use crate::txn::one_hop::OneHopTxn;
 use crate::watches::Watched;
 use base::mesh::batch;
 use base::mesh::batch::Message;
-#[doc(hidden)]
 pub use base::mesh::batch::{BATCH_BYTES_TARGET, BATCHES_IN_FLIGHT_MAX};
 use base::request::TxnId;
-#[doc(hidden)]
 pub use base::request::{ForwardedRequest, ReplyHandle};
 use netio::ConnId;
 use persistence::wal::barrier::BarrierStep;
@@ -30,8 +26,6 @@ use telemetry::request_trace::{TraceCompletion, TraceSample};
 pub type MessageBatch = batch::MessageBatch<CoreMessage>;
 
 /// One message.
-#[doc(hidden)]
-#[non_exhaustive]
 pub enum CoreMessage {
     /// A request forwarded to the shard that owns its keys.
     Request(ForwardedRequest),
@@ -70,8 +64,6 @@ pub enum CoreMessage {
         /// This core's part of the reply.
         output: Vec<u8>,
     },
-    /// Releases an operation's locks. Only programs that use the released API send it.
-    Release(TxnId),
     /// A transaction that needs no locks. The receiver executes its part.
     Part(Arc<OneHopTxn>),
     /// The response to [`CoreMessage::Part`]: the transaction's slot, and the output's range in the

@@ -3,6 +3,3 @@
 pub mod channels;
 pub mod message;
 pub mod scatter_gather;
-
-#[doc(hidden)]
-pub use crate::compat::moved::in_mesh::*;

@@ -1,8 +1,6 @@
 //! Scatter-gather queries and their per-shard responses. These serve control commands, not the data
 //! path.
 
-#[doc(hidden)]
-pub use crate::compat::messages::{ShardQuery, ShardResponse};
 use crate::exec::blocking::{BlockedStats, UnblockReason};
 use crate::memory::MemoryUsage;
 use crate::migration::Packed;
@@ -15,7 +13,6 @@ use base::request::{DbKey, ReplyHandle};
 use base::slot_map::CoreId;
 use config::settings::Settings;
 use netio::{ConnId, MonotonicNs};
-#[doc(hidden)]
 pub use persistence::wal::LogStats;
 use shards::Slot;
 use shards::change_index::SinkPage;
@@ -30,9 +27,7 @@ use telemetry::request_trace::Trace;
 use telemetry::slowlog::SlowRequest;
 
 /// A query to one core.
-#[doc(hidden)]
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub enum CoreQuery {
     /// Run this request, which has no key, on the shard.
     Run(base::request::Request, u64),
@@ -326,8 +321,6 @@ impl ClientKind {
 }
 
 /// One core's response to a [`CoreQuery`].
-#[doc(hidden)]
-#[non_exhaustive]
 pub enum CoreResponse {
     /// The request's reply, in the client's protocol version.
     Reply(Vec<u8>),

@@ -7,9 +7,4 @@ pub mod quota;
 pub(crate) mod rules;
 pub mod sweep;
 
-#[doc(hidden)]
-pub use crate::compat::in_namespaces::*;
-#[doc(hidden)]
-pub use crate::compat::moved::in_namespaces::*;
-#[doc(hidden)]
 pub use config::namespaces::{FIELDS, Field, Namespace, Namespaces, Retention};

@@ -1,7 +1,5 @@
 //! Incremental scans of a namespace's existing keys, to erase a prefix or to apply retention rules.
 
-#[doc(hidden)]
-pub use crate::compat::messages::Erased;
 use base::slot_map::CoreId;
 use config::namespaces::ttl::Before;
 use config::settings::Settings;
@@ -13,7 +11,6 @@ const KEYS_PER_STEP: usize = 512;
 
 /// The result of one erase step on one worker.
 #[derive(Clone, Copy, Debug)]
-#[doc(hidden)]
 pub struct KeysErased {
     /// The worker.
     pub core: CoreId,
@@ -88,7 +85,6 @@ impl KeysErased {
 }
 
 /// One slice of erasing a worker's versioned stores.
-#[doc(hidden)]
 #[derive(Clone, Debug)]
 pub struct StoreErasure {
     pub(crate) db: Db,
@@ -99,7 +95,6 @@ pub struct StoreErasure {
 }
 
 /// The response to a [`StoreErasure`].
-#[doc(hidden)]
 pub struct StoresErased {
     /// Where to continue. Empty at the end.
     pub(crate) next: Vec<u8>,

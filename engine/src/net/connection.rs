@@ -218,14 +218,11 @@ modes! {
     /// `EXEC` reply.
     ANSWERING = 22;
     /// `CLIENT RESTORE-EXPIRY ON`.
-    #[doc(hidden)]
     IMPORTER = 23;
     /// Came through the memcached port.
-    #[doc(hidden)]
     MEMCACHED = 24;
     /// Not charged to the selected namespace, because the client is not authenticated or may not
     /// use it.
-    #[doc(hidden)]
     UNCOUNTED = 28;
     /// The user is restricted, so every request needs an ACL check.
     CHECKED = 30;
@@ -529,7 +526,6 @@ impl Connection {
 
     /// Bytes of queued push messages, which are shared with other subscribers.
     #[inline]
-    #[doc(hidden)]
     pub fn queued_push_bytes(&self) -> usize {
         self.ear
             .as_ref()
@@ -578,7 +574,6 @@ impl Connection {
 
     /// Whether queued push messages can be sent after the current output.
     #[inline]
-    #[doc(hidden)]
     pub fn accepts_pushes(&self) -> bool {
         self.queued_push_bytes() > 0 && !self.modes.has(Modes::ANSWERING)
     }

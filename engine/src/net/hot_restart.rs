@@ -96,7 +96,6 @@ impl RestartMessage {
     ///
     /// # Errors
     /// See [`FdChannel::send`].
-    #[doc(hidden)]
     pub fn send(&self, channel: &FdChannel, socket: Option<BorrowedFd<'_>>) -> io::Result<()> {
         channel.send(&serde_json::to_vec(self)?, socket)
     }
@@ -105,7 +104,6 @@ impl RestartMessage {
     ///
     /// # Errors
     /// If reading or decoding fails.
-    #[doc(hidden)]
     pub fn receive(channel: &FdChannel) -> io::Result<Option<(RestartMessage, Option<OwnedFd>)>> {
         let Some((words, socket)) = channel.receive()? else {
             return Ok(None);
@@ -170,7 +168,6 @@ impl HotRestart {
     }
 
     /// The channel to the new server, during a hot restart.
-    #[doc(hidden)]
     pub fn successor(&self) -> Option<&FdChannel> {
         self.successor.get()
     }
@@ -184,7 +181,6 @@ impl HotRestart {
     }
 
     /// The final replication offset.
-    #[doc(hidden)]
     pub fn final_offset(&self) -> u64 {
         self.final_offset.load(Ordering::Acquire)
     }
@@ -196,13 +192,11 @@ impl HotRestart {
 
 impl SharedState {
     /// Whether a `FAILOVER` to a replica is in progress.
-    #[doc(hidden)]
     pub fn is_failing_over(&self) -> bool {
         self.following.failover_state() != FailoverState::None
     }
 
     /// Starts to replicate from the old server over `from`.
-    #[doc(hidden)]
     pub fn replicate_from(&self, from: OwnedFd) {
         self.following.replicate_from_socket(from);
     }

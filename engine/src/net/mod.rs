@@ -11,7 +11,6 @@ pub mod connection;
 pub(crate) mod eviction;
 mod gateway_client;
 pub mod hot_restart;
-#[doc(hidden)]
 pub mod importers;
 mod large_buffers;
 pub(crate) mod listeners;
@@ -25,6 +24,3 @@ pub(crate) mod sessions;
 pub(crate) mod shared_output;
 mod sockets;
 pub mod tls;
-
-#[doc(hidden)]
-pub use crate::compat::moved::in_net::*;

@@ -39,7 +39,6 @@ impl ReadBuffer {
     }
 
     /// Records the arrival time of input about to be appended.
-    #[doc(hidden)]
     pub fn note_arrival(&mut self, now_ns: u64) {
         if self.is_empty() {
             self.came_ns = now_ns;

@@ -3,7 +3,6 @@
 //! Input is decrypted before parsing and output is encrypted just before sending.
 
 use client::certificate::explain;
-#[doc(hidden)]
 pub use config::tls::{ClientCertificates, TlsSettings, common_name};
 use rustls::ServerConnection;
 use std::cell::Cell;

@@ -3,6 +3,3 @@
 pub(crate) mod notes;
 pub mod primary;
 pub mod replica;
-
-#[doc(hidden)]
-pub use crate::compat::moved::in_psync::*;

@@ -28,8 +28,6 @@ pub use subscriber::Subscriber;
 use subscriptions::SharedSubscriptions;
 pub(crate) use subscriptions::{ChannelKind, Name};
 
-#[doc(hidden)]
-pub use crate::compat::in_pubsub::*;
 use crate::net::clients::Clients;
 use crate::net::connection::{Connection, Modes};
 use base::hashing::HashMap;

@@ -25,7 +25,6 @@ pub(crate) use context::Context;
 pub(crate) use follower::Replay;
 pub(crate) use gate::{Client, Refusal};
 pub(crate) use member::Member;
-#[doc(hidden)]
 pub use persistence::raft_log::{ApplyError, LogCodec, StandaloneWal};
 pub(crate) use roles::{Clients, Step};
 pub(crate) use wait::WaitTarget;

@@ -174,7 +174,6 @@ pub enum Stop {
 const DRAIN_NS_MAX: u64 = 1_000_000_000;
 
 /// Counters with which tests check how work was done.
-#[doc(hidden)]
 pub struct WorkCounts {
     /// Requests that took the fused path.
     pub fused_requests: u64,
@@ -297,7 +296,7 @@ impl<K: Kernel> Core<K> {
     }
 
     /// The handle for prefaulting this shard's memory.
-    pub fn ground(&self) -> Prefaulter {
+    pub fn prefaulter(&self) -> Prefaulter {
         self.executor.shard.prefaulter()
     }
 
@@ -311,7 +310,6 @@ impl<K: Kernel> Core<K> {
         self.now_ms()
     }
 
-    #[doc(hidden)]
     pub fn work_counts(&self) -> WorkCounts {
         WorkCounts {
             fused_requests: self.executor.fused_total(),
@@ -320,7 +318,6 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Lets a test reach mesh backpressure with little data.
-    #[doc(hidden)]
     pub fn set_mesh_credit_bytes(&mut self, bytes: u64) {
         self.mesh.set_credit_bytes(bytes);
     }

@@ -126,7 +126,6 @@ impl<K: Kernel> Core<K> {
 
     /// Takes in I/O and role changes, and returns whether there was I/O. The simulator preempts
     /// cores after this.
-    #[doc(hidden)]
     #[inline]
     pub fn begin_iteration(&mut self, wait: Wait) -> Result<bool, FatalError> {
         let worked = self.poll_io(wait)?;
@@ -138,7 +137,6 @@ impl<K: Kernel> Core<K> {
 
     /// Executes requests, including those that other cores have sent since
     /// [`Core::begin_iteration`], and sends the output.
-    #[doc(hidden)]
     #[inline]
     pub fn finish_iteration(&mut self, worked: bool) -> Result<(), FatalError> {
         self.poll_recovery();
@@ -146,8 +144,7 @@ impl<K: Kernel> Core<K> {
             return Err(FatalError::Log(why));
         }
         if self.spiller.is_some() && !self.timers.is_quiet(self.now.monotonic) {
-            self.handle_cold_damage()
-                .map_err(FatalError::from_cold_data)?;
+            self.handle_cold_damage()?;
         }
         self.execute_requests();
         self.retry_stalled();

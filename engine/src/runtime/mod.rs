@@ -14,6 +14,3 @@ mod replication_shard;
 pub mod server;
 mod shutdown;
 mod telemetry;
-
-#[doc(hidden)]
-pub use crate::compat::moved::in_runtime::*;

@@ -130,7 +130,6 @@ enum WorkerEvent<W> {
 impl Server {
     /// Starts a server on io_uring or epoll. Unlike [`Server::start`], this does not compile the
     /// event loop into the caller's crate.
-    #[doc(hidden)]
     #[inline(never)]
     pub fn start_native(
         settings: Settings,
@@ -143,7 +142,6 @@ impl Server {
 
     /// Starts a standalone server that is meant to end with [`Server::save_and_stop`] before
     /// another one starts in this process.
-    #[doc(hidden)]
     #[inline(never)]
     pub fn start_private(settings: Settings, backend: Backend) -> Result<Server, ServerError> {
         let opener = native_opener(backend, &settings);
@@ -342,7 +340,6 @@ impl Server {
     }
 
     /// Takes a snapshot as soon as recovery has finished, then stops.
-    #[doc(hidden)]
     pub fn save_and_stop(self) -> Result<(), ServerError> {
         while !self.shared.loading.is_over()
             && !self.threads.iter().any(thread::JoinHandle::is_finished)
@@ -442,7 +439,7 @@ fn run_core<K: Kernel>(
             let _ = events.send(WorkerEvent::Listening(
                 id,
                 core.listeners.main_port(&core.kernel),
-                core.ground(),
+                core.prefaulter(),
             ));
         }
         Err(error) => {

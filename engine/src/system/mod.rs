@@ -21,7 +21,6 @@ use config::args::ServerArgs;
 use config::protection::Protection;
 use config::settings::{LatestSettings, Settings};
 use persistence::records;
-#[doc(hidden)]
 pub use persistence::records::SystemRecordError;
 use persistence::records::catalog::{Catalog, SharedCatalog};
 use persistence::records::merge::Baseline;

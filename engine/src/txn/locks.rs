@@ -3,10 +3,7 @@
 //! The coordinator sends a [`LockRequest`] to each participant and gets a [`LockReply`]. It then
 //! sends each a [`Commit`] with its [`Work`].
 
-#[doc(hidden)]
-pub use crate::compat::messages::Waiter;
 pub use crate::txn::lock_table::KeyLocks;
-#[doc(hidden)]
 pub use base::request::{DbKey, Request, TxnId};
 
 use crate::pubsub::tracking::KeysRead;

@@ -22,7 +22,7 @@ use crate::mesh::scatter_gather::{CoreQuery, CoreResponse};
 use crate::psync::primary::{Effects, Message as PsyncMessage};
 use crate::runtime::core::Core;
 use crate::txn::scratch_shard::empty_shard;
-use base::fault_injection::{CrossCoreBug, cross_core_bug};
+use base::fault_injection::{Bug, is_injected};
 use base::request::{DbKey, ReplyHandle};
 use base::slot_map::CoreId;
 use netio::{Kernel, MonotonicNs, Now};
@@ -96,7 +96,7 @@ impl TransferredShard {
 
     /// Protects the changes so far from a rollback or abort of the next transaction.
     pub(super) fn keep_changes(&mut self) {
-        if !cross_core_bug(CrossCoreBug::RollbackDropsEarlierScripts) {
+        if !is_injected(Bug::RollbackDropsEarlierScripts) {
             self.transcript.keep_entries();
         }
         self.shard().keep_touched();

@@ -76,7 +76,6 @@ pub struct KeyStats {
     big_next: usize,
     /// The scan cursor.
     cursor: (Db, Cursor),
-    #[doc(hidden)]
     pub costs: KeyCosts,
 }
 
@@ -161,7 +160,6 @@ impl KeyStats {
     }
 
     /// Forces the next request to be sampled.
-    #[doc(hidden)]
     pub fn force_sample(&mut self) {
         self.left = 0;
     }
@@ -177,7 +175,6 @@ impl KeyStats {
 
     /// Samples a request after its execution.
     #[cold]
-    #[doc(hidden)]
     pub fn sample(&mut self, shard: &Shard, command: &Command, args: Args<'_>, db: Db, now: u64) {
         self.reset_countdown();
         let count = keys_of(command, args).count();
@@ -207,7 +204,6 @@ impl KeyStats {
     }
 
     /// Advances the incremental scan, which finds big keys that are never accessed.
-    #[doc(hidden)]
     pub fn advance_scan(&mut self, shard: &Shard, now: u64) {
         if !self.records_keys {
             return;
@@ -235,7 +231,6 @@ impl KeyStats {
     }
 
     /// Decays all counts. Call it once per second.
-    #[doc(hidden)]
     pub fn decay(&mut self) {
         for count in self.partitions.iter_mut().chain([&mut self.samples]) {
             *count = if *count < COUNT_MIN / 100.0 {

@@ -64,11 +64,9 @@ impl Event {
 }
 
 /// A command that takes this long is remembered, whatever the threshold.
-#[doc(hidden)]
 pub const LONG_COMMAND_NS: u64 = 2_000_000;
 
 /// One run of a command.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 pub struct CommandTime {
     pub command: u16,
@@ -97,7 +95,6 @@ impl Default for LatencyMonitor {
 
 impl LatencyMonitor {
     /// Remembers a command if it took at least [`LONG_COMMAND_NS`].
-    #[doc(hidden)]
     pub fn note_command(&mut self, run: CommandTime) {
         if run.ns >= LONG_COMMAND_NS {
             self.last_long_command = Some(run);
@@ -105,7 +102,6 @@ impl LatencyMonitor {
     }
 
     /// The latest such command.
-    #[doc(hidden)]
     pub fn last_long_command(&self) -> Option<CommandTime> {
         self.last_long_command
     }

@@ -75,7 +75,6 @@ pub struct Slowlog {
     /// Part of a cross-shard command is running.
     is_muted: bool,
     deferred: Option<Deferred>,
-    #[doc(hidden)]
     pub large: LargeCommands,
 }
 
@@ -150,7 +149,6 @@ impl Slowlog {
 
     /// Logs a command whose request or reply is large, unless the log is muted. `entry` is what
     /// the same command has been logged as already.
-    #[doc(hidden)]
     #[cold]
     pub fn note_sizes(
         &mut self,

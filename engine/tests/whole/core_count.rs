@@ -4,7 +4,7 @@ use crate::scripts::ask;
 use base::mesh::batch::BATCH_BYTES_TARGET;
 use base::slot_map::{CoreId, SlotMap};
 use engine::mesh::channels::{Channel, Mesh};
-use engine::mesh::message::MeshMessage;
+use engine::mesh::message::CoreMessage;
 use netio::sim::{Rng, SimNet, SimOptions, SimWaker};
 use netio::{Kernel, Options};
 use simulation::{Client, Recipe, World};
@@ -741,7 +741,7 @@ fn polling_is_fair_and_has_a_budget() {
             meshes[sender].set_wakers(&wakers);
             meshes[sender]
                 .outbox(CoreId(0), channel)
-                .put_heavy(MeshMessage::Emptied, BATCH_BYTES_TARGET);
+                .put_external(CoreMessage::Flushed, BATCH_BYTES_TARGET);
             meshes[sender].publish(&mut kernel, None);
         }
         let receiver = &mut meshes[0];
@@ -749,9 +749,9 @@ fn polling_is_fair_and_has_a_budget() {
         while receiver.has_work() {
             let before = senders.len();
             while let Some((from, _)) = if channel == Channel::Ask {
-                receiver.next_asks()
+                receiver.next_requests()
             } else {
-                receiver.next_answers()
+                receiver.next_responses()
             } {
                 senders.push(from.0);
             }
@@ -771,6 +771,6 @@ fn large_outgoing_batches_count_only_up_to_their_target_size() {
     let before = meshes[1].memory_bytes();
     meshes[1]
         .outbox(CoreId(0), Channel::Answer)
-        .put_heavy(MeshMessage::Emptied, 100 * BATCH_BYTES_TARGET);
+        .put_external(CoreMessage::Flushed, 100 * BATCH_BYTES_TARGET);
     assert_eq!(meshes[1].memory_bytes() - before, BATCH_BYTES_TARGET);
 }

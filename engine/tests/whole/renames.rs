@@ -1,7 +1,7 @@
 //! `RENAME` and `COPY` do not log a large value, and recovery still finds it.
 
 use crate::script_shards::Server;
-use base::fault_injection::{CrossCoreBug, with_cross_core_bug};
+use base::fault_injection::{Bug, with_bug};
 use netio::sim::Rng;
 use simulation::{Client, Recipe, World};
 use std::collections::BTreeMap;
@@ -143,8 +143,8 @@ fn renames_during_snapshots_survive_power_losses() {
 #[test]
 fn a_reference_across_a_snapshot_is_detected() {
     let is_detected = (0..30).any(|seed| {
-        let bug = CrossCoreBug::ReferenceAcrossSnapshot;
-        let run = || with_cross_core_bug(bug, || survives_snapshots(seed));
+        let bug = Bug::ReferenceAcrossSnapshot;
+        let run = || with_bug(bug, || survives_snapshots(seed));
         // Recovery may refuse the directory instead.
         !std::panic::catch_unwind(run).unwrap_or(false)
     });

@@ -1,7 +1,7 @@
 //! Scripts and blocking pops that need the same locks share a round, and nobody can tell.
 
 use crate::script_shards::{RUN_ARGUMENTS, Server, connect_to, increments, send_script};
-use base::fault_injection::{CrossCoreBug, with_cross_core_bug};
+use base::fault_injection::{Bug, with_bug};
 use netio::Wait;
 use netio::sim::Rng;
 use simulation::{Client, Recipe};
@@ -322,11 +322,8 @@ fn reruns_keep_the_order_of_pipelined_scripts() {
     for seed in 0..30 {
         assert!(pipelined_scripts_keep_their_order(seed), "seed {seed}");
     }
-    let with_bug = || (0..30).all(pipelined_scripts_keep_their_order);
-    assert!(!with_cross_core_bug(
-        CrossCoreBug::RoundMemberOvertakes,
-        with_bug
-    ));
+    let keep_order = || (0..30).all(pipelined_scripts_keep_their_order);
+    assert!(!with_bug(Bug::RoundMemberOvertakes, keep_order));
 }
 
 #[test]

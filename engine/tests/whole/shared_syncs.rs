@@ -1,7 +1,7 @@
 //! Cores share syncs through the journal, and every acknowledged write still survives a power loss.
 
 use crate::script_shards::{Server, connect_to};
-use base::fault_injection::{CrossCoreBug, with_cross_core_bug};
+use base::fault_injection::{Bug, with_bug};
 use netio::Wait;
 use netio::sim::DiskOptions;
 use persistence::wal::journal::JOURNAL_NAME;
@@ -152,13 +152,13 @@ fn acknowledged_writes_survive_power_losses() {
 }
 
 /// Whether a bug loses writes, or leaves a directory that recovery refuses.
-fn is_detected(bug: CrossCoreBug, writes_lost: impl FnOnce() -> usize + UnwindSafe) -> bool {
-    catch_unwind(|| with_cross_core_bug(bug, writes_lost)).map_or(true, |lost| lost > 0)
+fn is_detected(bug: Bug, writes_lost: impl FnOnce() -> usize + UnwindSafe) -> bool {
+    catch_unwind(|| with_bug(bug, writes_lost)).map_or(true, |lost| lost > 0)
 }
 
 #[test]
 fn skipping_the_write_back_is_detected() {
-    assert!(is_detected(CrossCoreBug::JournalNotWrittenBack, || {
+    assert!(is_detected(Bug::JournalNotWrittenBack, || {
         writes_lost(0)
     }));
 }
@@ -247,5 +247,5 @@ fn writes_lost_beside_a_stuck_core(stuck: usize) -> usize {
 fn a_full_journal_outlives_its_stuck_user() {
     let lost = || (0..LocalWriters::CORES).map(writes_lost_beside_a_stuck_core);
     assert_eq!(lost().sum::<usize>(), 0);
-    assert!(is_detected(CrossCoreBug::JournalDeletedEarly, || lost().sum()));
+    assert!(is_detected(Bug::JournalDeletedEarly, || lost().sum()));
 }

@@ -1,6 +1,6 @@
 //! A shard that does not run delays only the requests that need it, and waiting cores sleep.
 
-use base::fault_injection::{CrossCoreBug, with_cross_core_bug};
+use base::fault_injection::{Bug, with_bug};
 use base::mesh::batch::{BATCH_BYTES_TARGET, BATCHES_IN_FLIGHT_MAX};
 use base::slot_map::{CoreId, SlotMap};
 use engine::mesh::channels::{Channel, Mesh};
@@ -235,8 +235,8 @@ fn credit_bounds_a_queue_and_its_return_wakes_the_sender() {
     for batch_bytes in [100, 10_000, 10 * BATCH_BYTES_TARGET] {
         assert!(returned_credit_wakes(batch_bytes));
     }
-    let bug = CrossCoreBug::CreditReturnedSilently;
-    assert!(!with_cross_core_bug(bug, || returned_credit_wakes(10_000)));
+    let bug = Bug::CreditReturnedSilently;
+    assert!(!with_bug(bug, || returned_credit_wakes(10_000)));
 }
 
 #[test]

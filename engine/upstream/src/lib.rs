@@ -1,9 +1,5 @@
 //! Blocking access to another server and its command stream, for the tools and the replica's link
 //! thread. Never used on a core.
-//!
-//! This crate is internal and unstable. Released items keep their paths in `engine`.
-
-#![doc(hidden)]
 
 mod address;
 mod classify;

@@ -92,7 +92,6 @@ impl Peer<Stream> {
 
     /// Like [`Peer::open`], but also reaches a Unix socket. If the server asks for a password, the
     /// error ends with `login_advice`.
-    #[doc(hidden)]
     pub fn open_at(
         name: &str,
         endpoint: &Endpoint,
@@ -241,7 +240,6 @@ impl<S: Read + Write> Peer<S> {
 
     /// Like [`Peer::call`], for a command that the server may lack or deny. It fails if the server
     /// has no leader, since that reply says nothing about the command.
-    #[doc(hidden)]
     pub fn probe(&mut self, args: &[&[u8]]) -> Result<Answer, UpstreamError> {
         match self.call(args)? {
             Answer::Error(text) if Code::of(&text) == Code::ClusterDown => Err(self.refused(&text)),

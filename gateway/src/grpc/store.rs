@@ -15,7 +15,7 @@ use tonic::{Request, Response, Status};
 use wire::{Code, Value};
 
 /// Code generated from `proto/kvstore.proto`.
-#[allow(missing_docs, unreachable_pub, clippy::all)]
+#[allow(unreachable_pub, clippy::all)]
 pub(super) mod protobuf {
     include!("../../proto/generated/kvstore.v1.rs");
     /// File descriptors for reflection.

@@ -1,12 +1,7 @@
 //! The messages of `proto/etcd`. They are also the gateway's model of the store, so etcd calls need
 //! no second conversion.
 
-#![allow(
-    missing_docs,
-    dead_code,
-    clippy::enum_variant_names,
-    reason = "generated code"
-)]
+#![allow(dead_code, clippy::enum_variant_names, reason = "generated code")]
 
 mod mvccpb {
     include!("../../proto/generated/mvccpb.rs");

@@ -10,14 +10,11 @@
 pub mod certificate;
 mod connection;
 mod error;
-#[doc(hidden)]
 pub mod output;
 mod password_prompt;
 pub mod rcp;
-#[doc(hidden)]
 pub mod size;
 mod stream;
-#[doc(hidden)]
 pub mod target;
 mod tls;
 mod url;
@@ -30,7 +27,6 @@ pub use url::{DEFAULT_PORT, Url, UrlError};
 
 /// Reads a file for [`password_in`]. UTF-16 is refused, because the login would fail without naming
 /// the cause.
-#[doc(hidden)]
 pub fn read_password_file(path: &std::path::Path) -> std::io::Result<Vec<u8>> {
     let file = std::fs::read(path)?;
     if let [0xff, 0xfe, ..] | [0xfe, 0xff, ..] = file[..] {

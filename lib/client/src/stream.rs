@@ -45,7 +45,6 @@ impl Endpoint {
     }
 
     /// The destination of a redirect from this server.
-    #[doc(hidden)]
     pub fn follow(&self, redirect: &Redirect<'_>) -> Endpoint {
         self.at(redirect.host, redirect.port)
     }

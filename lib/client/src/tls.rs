@@ -163,7 +163,6 @@ impl TlsConfig {
     }
 
     /// The configuration and the server name for a connection to `host`.
-    #[doc(hidden)]
     pub fn for_host(
         &self,
         host: &str,

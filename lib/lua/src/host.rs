@@ -24,7 +24,6 @@ pub trait Host {
     fn log(&mut self, level: Level, text: &[u8]);
 
     /// Receives a custom metric of a WebAssembly library, when a call ends.
-    #[doc(hidden)]
     fn report_metric(
         &mut self,
         _library: &str,

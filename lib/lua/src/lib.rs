@@ -93,7 +93,6 @@ pub use coroutine::PULSE_INSTRUCTIONS;
 pub use digest::{Digest, digest_of};
 pub use host::{Answer, Host, Level, Pulse};
 pub use library::{Function, Library, Restore};
-#[doc(hidden)]
 pub use plugins::MetricKind;
 pub use run::{Run, Step};
 pub use runtime::{Call, Runtime};

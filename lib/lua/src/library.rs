@@ -80,7 +80,6 @@ impl Library {
     }
 
     /// Whether the library with this source is in WebAssembly.
-    #[doc(hidden)]
     pub fn is_wasm(code: &[u8]) -> bool {
         code.get(..6)
             .is_some_and(|engine| engine.eq_ignore_ascii_case(b"#!wasm"))

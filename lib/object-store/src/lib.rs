@@ -7,7 +7,6 @@
 //!
 //! Each [`Bucket`] owns one thread, which is idle between requests.
 
-mod compat;
 mod config;
 mod download;
 mod error;
@@ -19,8 +18,6 @@ mod transport;
 mod upload;
 mod variables;
 
-#[doc(hidden)]
-pub use compat::*;
 pub use error::StoreError;
 pub use lock::Lease;
 
@@ -94,7 +91,6 @@ impl Bucket {
     }
 
     /// Like [`Bucket::list`], with the time of each object's last write on the store's clock.
-    #[doc(hidden)]
     pub fn list_with_times(&self) -> Result<Vec<(Object, SystemTime)>, StoreError> {
         let Inner {
             store,

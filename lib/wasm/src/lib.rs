@@ -4,10 +4,7 @@
 //! A [`Module`] is compiled once, and an [`Instance`] of it runs one call at a time. The crate does
 //! no I/O and reads no clock: a function reaches the server only through a [`Host`]. Fuel returns
 //! control about every 0.1 ms, so that the host can suspend or stop a call.
-//!
-//! This crate is internal and unstable.
 
-#![doc(hidden)]
 #![forbid(unsafe_code)]
 
 mod imports;

@@ -7,10 +7,6 @@
 //! | Error texts | [`error`] | [`error`] |
 //!
 //! [`slot`] maps keys to the hash slots of Redis Cluster.
-//!
-//! The crate is unstable. `shards` re-exports its released items.
-
-#![doc(hidden)]
 
 mod arg_list;
 pub mod borrowed;

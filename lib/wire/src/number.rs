@@ -201,7 +201,6 @@ pub fn write_between<const BEFORE: usize, const AFTER: usize>(
 
 /// The text of a number of up to eight digits, with the first digit in the lowest byte, and the
 /// digit count. `None` for larger numbers.
-#[doc(hidden)]
 #[inline(always)]
 pub fn short_text(value: u64) -> Option<(u64, usize)> {
     if value >= 100_000_000 {

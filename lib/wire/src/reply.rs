@@ -56,7 +56,6 @@ impl<'a> Reply<'a> {
     }
 
     /// The same reply, for a shorter lifetime.
-    #[doc(hidden)]
     #[inline(always)]
     pub fn reborrow(&mut self) -> Reply<'_> {
         Reply {
@@ -66,14 +65,12 @@ impl<'a> Reply<'a> {
     }
 
     /// The length of the output buffer.
-    #[doc(hidden)]
     #[inline]
     pub fn position(&self) -> usize {
         self.out.len()
     }
 
     /// Discards what was written since `position`, and frees its memory.
-    #[doc(hidden)]
     #[cold]
     pub fn rewind(&mut self, position: usize) {
         self.out.truncate(position);
@@ -146,7 +143,6 @@ impl<'a> Reply<'a> {
     }
 
     /// A bulk string of at most 255 bytes.
-    #[doc(hidden)]
     #[inline(always)]
     pub fn short_bulk(&mut self, bytes: &[u8]) {
         let header = BULK_HEADERS[bytes.len()];
@@ -154,7 +150,6 @@ impl<'a> Reply<'a> {
     }
 
     /// Ten encoded bytes, then a bulk string of at most 255 bytes and a null.
-    #[doc(hidden)]
     #[inline(always)]
     pub fn short_bulk_and_null(&mut self, before: &[u8; 10], bytes: &[u8]) {
         let [first @ .., ninth, tenth] = *before;
@@ -179,7 +174,6 @@ impl<'a> Reply<'a> {
     }
 
     /// The header of a bulk string, whose bytes and line ending the caller sends.
-    #[doc(hidden)]
     #[inline]
     pub fn bulk_header(&mut self, len: usize) {
         self.length(b'$', len);
@@ -341,7 +335,6 @@ impl<'a> Reply<'a> {
     }
 
     /// Like [`Reply::raw`], for short pieces.
-    #[doc(hidden)]
     #[inline(always)]
     pub fn pieces<const N: usize>(&mut self, pieces: [Piece<'_>; N]) {
         append_pieces(self.out, pieces);

@@ -54,7 +54,6 @@ impl<'a> Args<'a> {
     }
 
     /// The length of the argument at `index`, which costs less than [`Args::get`].
-    #[doc(hidden)]
     #[inline]
     pub fn len_of(&self, index: usize) -> usize {
         self.spans[index].len as usize

@@ -1,7 +1,6 @@
 //! Blocking implementations of the file requests.
 
 use super::{Completion, OpenFile};
-use crate::compat::LINKED;
 use crate::file::{
     Aligned, BlockingFile, FILE_ALIGN_BYTES, FileDone, FileFailure, FileOperation, FileRequest,
     FileTraits, Listed, Space,
@@ -34,7 +33,7 @@ pub(super) fn perform(
         FileOperation::Request(request) => perform_request(request, file, locks),
         FileOperation::Link { from, to } => {
             fs::hard_link(&from, &to).map_err(|cause| FileFailure::new("link", &from, cause))?;
-            Ok(Completion::Done(LINKED))
+            Ok(Completion::Done(FileDone::Linked))
         }
     }
 }

@@ -24,8 +24,6 @@ mod net;
 mod rng;
 
 pub use self::core::{Sim, SimWaker};
-#[doc(hidden)]
-pub use crate::compat::in_sim::*;
 pub use disk::{DiskOptions, SimDisk};
 pub use rng::Rng;
 

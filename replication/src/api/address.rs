@@ -7,7 +7,6 @@ use std::path::Path;
 const SOCKET_PATH_BYTES_MAX: usize = 107;
 
 /// The path of a peer address that is a Unix socket.
-#[doc(hidden)]
 pub fn socket_path(address: &str) -> Option<&Path> {
     address
         .strip_prefix("unix:")
@@ -16,7 +15,6 @@ pub fn socket_path(address: &str) -> Option<&Path> {
 }
 
 /// Checks that peers can dial `address`.
-#[doc(hidden)]
 pub fn check_address(address: &str) -> Result<(), String> {
     if let Some(path) = socket_path(address) {
         let is_plain = address

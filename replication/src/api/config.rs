@@ -177,8 +177,10 @@ pub struct Discovery {
 /// A source of peer addresses. Files and DNS are read again on every attempt.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PeerSource {
-    /// One peer, as `HOST:PORT` or `unix:PATH`, or the URL of a list of peers.
+    /// One peer, as `HOST:PORT` or `unix:PATH`.
     Address(String),
+    /// A list of peers in an object store, which a provider from outside this crate reads.
+    Url(String),
     /// A file in the format of [`parse_peers`](crate::parse_peers).
     File(PathBuf),
     /// `NAME:PORT`; every address of the name is a peer.

@@ -73,7 +73,6 @@ impl Stored {
     }
 }
 
-#[doc(hidden)]
 impl Handle {
     /// The committed definitions. They are empty until the group's first leader has stored some.
     pub fn definitions(&self) -> Arc<Definitions> {

@@ -55,7 +55,6 @@ pub struct Directory {
 impl Directory {
     /// Whether `cluster` is a later identity of `earlier`. Each replacement of the first group adds
     /// one to it.
-    #[doc(hidden)]
     pub fn supersedes(cluster: u64, earlier: u64) -> bool {
         earlier != 0 && (1..=1 << 16).contains(&cluster.wrapping_sub(earlier))
     }

@@ -188,7 +188,6 @@ impl Handle {
 
     /// Like [`Request::Barrier`], for a barrier that only some cores place. `barrier` counts those
     /// that this core has placed, as does the field of its [`Request::Append`].
-    #[doc(hidden)]
     pub fn reach_barrier(&self, core: u16, term: u64, barrier: u64, scope: BarrierScope) {
         let _ = self.inbox.send(Input::Barrier {
             core,
@@ -207,7 +206,6 @@ impl Handle {
     }
 
     /// Like [`Handle::next_event`], including the messages of an asynchronous group.
-    #[doc(hidden)]
     pub fn next_input(&self, core: u16) -> Option<CoreInput> {
         let input = self.events[usize::from(core)].try_recv().ok()?;
         if let CoreInput::Event(Event::Broadcast(message)) = &input {
@@ -230,7 +228,6 @@ impl Handle {
 
     /// Whether a follower's data may be older than its bound allows. `now_ns` reads the shard's
     /// clock.
-    #[doc(hidden)]
     pub fn is_stale(&self, now_ns: impl FnOnce() -> u64) -> bool {
         self.shared
             .fresh_until_ns
@@ -288,7 +285,6 @@ impl Handle {
 
     /// Whether the current snapshot is damaged, so that the next one must verify the files that
     /// they share.
-    #[doc(hidden)]
     pub fn has_damaged_snapshot(&self) -> bool {
         self.shared.has_damaged_snapshot.load(Relaxed)
     }

@@ -7,7 +7,6 @@ use std::num::NonZeroU64;
 use std::sync::{Arc, OnceLock};
 
 /// Shared secrets, requested for each connection so that they can change without a restart.
-#[doc(hidden)]
 pub trait PeerSecrets: Send + Sync {
     /// The secrets that this node accepts. It tries them in this order when it connects.
     fn current(&self) -> Vec<Vec<u8>>;
@@ -43,7 +42,6 @@ impl LinkSettings {
 }
 
 /// Call these before [`Handle::start`]. Only the first call of each has an effect.
-#[doc(hidden)]
 impl Handle {
     /// Replaces [`Config::secret`].
     pub fn use_secrets(&self, secrets: Arc<dyn PeerSecrets>) {

@@ -52,7 +52,6 @@ pub struct Snapshot {
 }
 
 /// A durability barrier of some cores, as one of them has placed it.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BarrierScope {
     /// The same on all its cores.

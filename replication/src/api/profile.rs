@@ -12,7 +12,6 @@ use std::sync::Arc;
 const TOLERANCE_DIVISOR: u64 = 32;
 
 /// How much data a member may hold.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub struct Capacity {
     /// The effective `maxmemory`.
@@ -34,7 +33,6 @@ impl Capacity {
 }
 
 /// What a member reports about its configuration. The layout is part of the peer protocol.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub struct Profile {
     /// Its limits.
@@ -61,7 +59,6 @@ impl Profile {
 }
 
 /// Whether another voter holds more data than a given member.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LargerVoter {
     /// There is none.
@@ -90,7 +87,6 @@ impl Voter {
     }
 }
 
-#[doc(hidden)]
 impl Handle {
     /// Publishes this node's profile. Call it about ten times a second.
     pub fn report_profile(&self, profile: Profile) {

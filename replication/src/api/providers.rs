@@ -6,32 +6,20 @@ use crate::platform::Platform;
 use crate::{Handle, PeerSource, parse_peers};
 use futures_util::future::LocalBoxFuture;
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
 const PEERS_FILE_BYTES_MAX: usize = 64 << 10;
 
 /// Each address, with the `HOST:PORT` that its certificate must match. An error keeps the node from
 /// founding a replica set.
-#[doc(hidden)]
 pub type FoundPeers<'a> = LocalBoxFuture<'a, Result<Vec<(String, String)>, String>>;
 
 /// A way to find peers.
-#[doc(hidden)]
 pub trait PeerProvider: Send + Sync {
     /// The peers at present, which may include this node. It runs on the replication shard's
     /// thread, and must not block.
     fn peers<'a>(&'a self, platform: &'a dyn Platform) -> FoundPeers<'a>;
-}
-
-/// Where to look for peers.
-pub(crate) enum Source<'a> {
-    /// One peer.
-    Address(&'a str),
-    /// A list in an object store, which a provider from outside this crate reads.
-    Url(&'a str),
-    File(&'a Path),
-    Dns(&'a str),
 }
 
 /// The providers from outside this crate, by URL.
@@ -40,21 +28,20 @@ pub(crate) struct Providers(Mutex<BTreeMap<String, Arc<dyn PeerProvider>>>);
 
 impl Providers {
     pub(crate) fn of(&self, source: &PeerSource) -> Arc<dyn PeerProvider> {
-        match source.source() {
-            Source::Address(address) => Arc::new(Listed(address.to_owned())),
-            Source::Url(url) => match lock(&self.0).get(url) {
+        match source {
+            PeerSource::Address(address) => Arc::new(Listed(address.to_owned())),
+            PeerSource::Url(url) => match lock(&self.0).get(url) {
                 Some(provider) => provider.clone(),
                 None => Arc::new(Unregistered(url.to_owned())),
             },
-            Source::File(path) => Arc::new(File(path.to_owned())),
-            Source::Dns(name) => Arc::new(Dns(name.to_owned())),
+            PeerSource::File(path) => Arc::new(File(path.to_owned())),
+            PeerSource::Dns(name) => Arc::new(Dns(name.to_owned())),
         }
     }
 }
 
-#[doc(hidden)]
 impl Handle {
-    /// Makes `provider` answer for the [`PeerSource::Address`] that is this URL.
+    /// Makes `provider` answer for this [`PeerSource::Url`].
     pub fn add_peer_provider(&self, url: String, provider: Arc<dyn PeerProvider>) {
         lock(&self.shared.providers.0).insert(url, provider);
     }

@@ -16,7 +16,6 @@ pub fn check_region(name: &str) -> Result<(), String> {
 }
 
 /// Applies the rules for a region's name to that of `what`.
-#[doc(hidden)]
 pub fn check_name(what: &str, name: &str) -> Result<(), String> {
     let is_valid = (1..=NAME_BYTES_MAX).contains(&name.len())
         && name
@@ -33,7 +32,6 @@ pub fn check_name(what: &str, name: &str) -> Result<(), String> {
 
 impl NodeInfo {
     /// The node's region. A tag that is not a valid name is only a label.
-    #[doc(hidden)]
     pub fn region(&self) -> Option<&str> {
         self.tags
             .get(REGION_TAG)

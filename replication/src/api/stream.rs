@@ -12,7 +12,6 @@ pub const ASYNC_MODE: &str = "async";
 /// The metadata that a witness has.
 pub const WITNESS_KEY: &str = "witness";
 
-#[doc(hidden)]
 impl NodeInfo {
     /// Whether Raft only elects, and lanes carry the data.
     pub fn is_async(&self) -> bool {
@@ -216,7 +215,6 @@ pub enum StreamBug {
     UnappliedCounted,
 }
 
-#[doc(hidden)]
 impl Handle {
     /// `None` unless the group is asynchronous.
     pub fn stream(&self) -> Option<&Arc<Stream>> {

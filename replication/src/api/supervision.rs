@@ -10,9 +10,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 /// When a node counts as unable to serve.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct Supervision {
     /// How long its disk, a core, replay or commits may make no progress.
     pub stall: Duration,
@@ -40,7 +38,6 @@ impl Default for Supervision {
 }
 
 /// What is wrong with a member that answers. The order is part of the peer protocol.
-#[doc(hidden)]
 #[derive(
     Clone,
     Copy,
@@ -53,7 +50,6 @@ impl Default for Supervision {
     rkyv::Deserialize,
 )]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Problem {
     /// The node founded a replica set at an address that another one still uses, or is in a first
     /// group that was replaced.
@@ -129,9 +125,7 @@ impl Problem {
 }
 
 /// One node's view of the members' health. It is published together with the status.
-#[doc(hidden)]
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Diagnosis {
     /// This node's most serious problem.
     pub problem: Option<Problem>,
@@ -176,9 +170,7 @@ impl Default for Diagnosis {
 }
 
 /// An administrative request that only peers at feature level 4 understand.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-#[non_exhaustive]
 pub enum Intervention {
     /// Transfers leadership without waiting for running commands or uncommitted writes.
     ForceTransfer(Option<String>),
@@ -230,7 +222,6 @@ impl HealthSignals {
     }
 }
 
-#[doc(hidden)]
 impl Handle {
     /// Replaces the default limits. Only the first call has an effect.
     pub fn supervise(&self, limits: Supervision) {

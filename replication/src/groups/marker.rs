@@ -37,7 +37,6 @@ const NOTE_BYTES_MAX: usize = 64 << 10;
     Serialize,
     Deserialize,
 )]
-#[non_exhaustive]
 pub struct Marker {
     /// A random number, which the log entry holds too. It tells logs with the same indexes apart.
     pub id: u64,
@@ -94,13 +93,11 @@ impl Node {
 impl Network {
     /// Pauses all commands on the leader of `group`, for at most one second. `id` is a random
     /// number.
-    #[doc(hidden)]
     pub async fn pause(&self, group: GroupId, id: u64) -> Result<(), CallError> {
         self.request(group, Request::Pause(id)).await
     }
 
     /// Logs a marker and resumes. Fails if the pause has ended.
-    #[doc(hidden)]
     pub async fn mark(
         &self,
         group: GroupId,
@@ -112,13 +109,11 @@ impl Network {
     }
 
     /// Ends a pause early, or the retention of a marker's files.
-    #[doc(hidden)]
     pub async fn resume(&self, group: GroupId, id: u64) -> Result<(), CallError> {
         self.request(group, Request::Resume(id)).await
     }
 
     /// Logs bytes that only [`Log::notes`](crate::offline::Log::notes) reads.
-    #[doc(hidden)]
     pub async fn log_note(&self, group: GroupId, note: Vec<u8>) -> Result<(), CallError> {
         self.request::<Marker>(group, Request::Note(note))
             .await
@@ -126,7 +121,6 @@ impl Network {
     }
 
     /// A random number.
-    #[doc(hidden)]
     pub fn random(&self) -> u64 {
         random()
     }

@@ -108,7 +108,6 @@ impl Network {
     }
 
     /// Waits for about a heartbeat interval, without waking the thread for it.
-    #[doc(hidden)]
     pub async fn next_tick(&self) {
         self.0.next_tick().await;
     }

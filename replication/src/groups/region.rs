@@ -141,7 +141,6 @@ impl RegionWriter {
     }
 }
 
-#[doc(hidden)]
 impl Network {
     /// Connects to the peer port of a node in another cluster.
     pub async fn dial_region(&self, address: &str) -> Result<(RegionReader, RegionWriter), String> {

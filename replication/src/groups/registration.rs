@@ -105,7 +105,6 @@ impl Node {
 impl Network {
     /// Like [`Network::call`] to core 0 of the first group, from a node that waits for a place in
     /// the cluster.
-    #[doc(hidden)]
     pub async fn call_before_joining(
         &self,
         service: u8,
@@ -124,7 +123,6 @@ impl Network {
 
     /// Calls core 0 of the leader of the node at `address`, by default the one in `--join`. That
     /// node may be in any cluster or group.
-    #[doc(hidden)]
     pub async fn call_group_at(
         &self,
         address: Option<&str>,
@@ -169,14 +167,12 @@ impl Network {
     }
 
     /// The groups that this node knows of.
-    #[doc(hidden)]
     pub fn directory(&self) -> Option<Directory> {
         self.0.groups.directory.borrow().clone()
     }
 
     /// Replaces the directory that a founder got at its registration, until the engine has stored
     /// one.
-    #[doc(hidden)]
     pub fn extend_directory(&self, directory: Directory) {
         if self.0.awaits_directory() {
             self.0.set_directory(directory, Vec::new());
@@ -184,13 +180,11 @@ impl Network {
     }
 
     /// The peer address that this node advertises.
-    #[doc(hidden)]
     pub fn peer_address(&self) -> String {
         self.0.config.node.peer_address.clone()
     }
 
     /// Whether this node waits to found a replica set on standalone data.
-    #[doc(hidden)]
     pub fn has_standalone_data(&self) -> bool {
         self.0.founding_priority() == FoundingPriority::HasData
     }

@@ -55,7 +55,6 @@ impl Shard {
     }
 
     /// Like [`Shard::spawn`], for a listener that may also be a Unix socket.
-    #[doc(hidden)]
     pub fn spawn_on(
         self,
         listener: OwnedFd,
@@ -69,7 +68,6 @@ impl Shard {
     }
 
     /// Like [`Shard::spawn_on`], with a `wake` that the lanes can call at the same time.
-    #[doc(hidden)]
     pub fn spawn_with_lanes(
         mut self,
         listener: OwnedFd,

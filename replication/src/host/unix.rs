@@ -12,7 +12,6 @@ const BACKLOG: i32 = 1024;
 
 /// Listens at `path`, for the process's user and group only. It replaces a socket on which nothing
 /// listens, but no other file.
-#[doc(hidden)]
 pub fn listen_on_socket(path: &Path) -> io::Result<OwnedFd> {
     let is_socket = fs::symlink_metadata(path).is_ok_and(|file| file.file_type().is_socket());
     if is_socket

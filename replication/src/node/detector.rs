@@ -9,9 +9,7 @@ use std::time::Duration;
 const WINDOW: usize = 100;
 
 /// How a node judges whether another is alive.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq)]
-#[non_exhaustive]
 pub enum Detector {
     /// By how long it has been silent.
     Timeout,

@@ -43,14 +43,12 @@ impl Node {
 impl Handle {
     /// The level in use, which the engine sets as it commits or replays a change. It starts at
     /// [`FeatureLevel::OLDEST`].
-    #[doc(hidden)]
     pub fn feature_level(&self) -> &SharedLevel {
         &self.shared.levels.in_use
     }
 
     /// The highest level that a member supports. `None` if it is unreachable, since it may return
     /// as another release.
-    #[doc(hidden)]
     pub fn highest_level(&self, member: &Member) -> Option<FeatureLevel> {
         if member.id == self.status().id {
             return Some(FeatureLevel::LATEST);

@@ -1,12 +1,12 @@
 //! Runs replication shards with two cores each. A node's data is the list of its payloads.
 
-use replication::carrier::Carrier;
 use replication::{
     AdminError, AdminReply, AdminRequest, Config, Error, Event, Handle, Host, Payload, PeerSource,
     Request, Shard, Snapshot,
 };
 use shards::wal::Lsn;
 use std::fs;
+use std::io::Write;
 use std::net::TcpListener;
 use std::path::PathBuf;
 use std::sync::LazyLock;
@@ -130,10 +130,7 @@ pub(crate) struct Nodes {
 impl Nodes {
     /// The first `founders` nodes list each other. The others join through them.
     pub(crate) fn new(name: &str, founders: usize, total: usize) -> Nodes {
-        // Where glommio cannot start, every node falls back to tokio.
-        if let Err(failure) = Carrier::<()>::start(drop).unwrap().stop() {
-            crate::carrier::report_skip(&failure);
-        }
+        report_skip_without_glommio();
         let dir = PathBuf::from(env!("CARGO_TARGET_TMPDIR"))
             .join(format!("raft-{name}-{}", std::process::id()));
         let listeners: Vec<_> = (0..total)
@@ -324,4 +321,19 @@ impl Drop for Nodes {
         (0..self.running.len()).for_each(|node| self.stop(node));
         let _ = fs::remove_dir_all(&self.dir);
     }
+}
+
+/// Where glommio cannot start, every node falls back to tokio, so the calling test does not cover
+/// glommio.
+fn report_skip_without_glommio() {
+    let Err(error) = glommio::LocalExecutorBuilder::default().make() else {
+        return;
+    };
+    let thread = std::thread::current();
+    // The harness captures `eprintln!`, and may have left its own line unfinished.
+    let line = format!(
+        "\nSKIP io_uring: replication {} on glommio: {error}\n",
+        thread.name().unwrap_or_default()
+    );
+    std::io::stderr().write_all(line.as_bytes()).unwrap();
 }

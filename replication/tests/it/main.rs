@@ -1,7 +1,5 @@
 //! The replication crate from outside.
 
-/// The thread behind the boundary.
-mod carrier;
 /// Nodes on real threads, sockets and files, with a list of values in place of the engine.
 mod harness;
 /// Elections, membership and catch-up.

@@ -50,7 +50,6 @@ impl Client {
     }
 
     /// The namespace's cached values.
-    #[doc(hidden)]
     pub fn cache(&self) -> Cache {
         Cache {
             transport: self.transport.clone(),

@@ -31,7 +31,6 @@ mod transport;
 mod watch;
 mod worker;
 
-#[doc(hidden)]
 pub use cache::{Cache, CacheOptions};
 pub use client::{Client, Options};
 pub use connection::Tls;

@@ -22,34 +22,23 @@ mod text;
 mod vector;
 
 pub use index::Index;
-#[doc(hidden)]
 pub use index::graph::VectorGraph;
-#[doc(hidden)]
 pub use index::hnsw::GraphCursor;
 pub use info::describe;
-#[doc(hidden)]
 pub use info::settings;
-#[doc(hidden)]
 pub use lexicon::Lexicon;
 pub use partitions::Partitions;
 pub use query::execution::{Execution, KeyFilter};
 pub use query::output::{Hit, Output};
-#[doc(hidden)]
 pub use query::output::{Page, Record};
 pub use query::partial::Partial;
-#[doc(hidden)]
 pub use query::plan::{Form, Paging};
 pub use query::plan::{Plan, Verb};
-#[doc(hidden)]
 pub use query::spelling::Correction;
-#[doc(hidden)]
 pub use query::stream::Stream;
 pub use schema::Schema;
 pub use source::{Hash, Source};
-#[doc(hidden)]
 pub use source::{Json, JsonKind, JsonValue, JsonVisitor};
-#[doc(hidden)]
 pub use store::{Args, Value};
 pub use store::{Error, Result};
-#[doc(hidden)]
 pub use vector::Metric;

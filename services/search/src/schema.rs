@@ -101,7 +101,6 @@ impl Schema {
 
     /// Parses the arguments after `FT.CREATE` into a definition that every member at `level`
     /// understands.
-    #[doc(hidden)]
     pub fn parse_at(level: FeatureLevel, arguments: &[&[u8]]) -> Result<Schema> {
         let rules = match level >= FeatureLevel::V6 {
             true => FeatureLevel::V6,
@@ -242,7 +241,6 @@ impl Schema {
     }
 
     /// The definition after `FT.ALTER`, given the arguments that follow the index name.
-    #[doc(hidden)]
     pub fn alter(&self, arguments: &[&[u8]]) -> Result<Schema> {
         let added = match arguments {
             [schema, add, added @ ..]
@@ -306,14 +304,12 @@ impl Schema {
     }
 
     /// Whether any field is a vector.
-    #[doc(hidden)]
     pub fn has_vectors(&self) -> bool {
         let is_vector = |field: &Field| matches!(field.kind, Kind::Vector(_));
         self.fields.iter().any(is_vector)
     }
 
     /// The JSONPath of each field, or `None` for an index of hashes. The caller validates them.
-    #[doc(hidden)]
     pub fn json_paths(&self) -> Option<impl Iterator<Item = &str>> {
         self.is_json.then(|| self.identifiers())
     }

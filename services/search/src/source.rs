@@ -16,28 +16,23 @@ pub trait Source {
     /// `None` at the end.
     fn scan(&self, partition: u8, cursor: u32, visit: &mut dyn FnMut(&[u8])) -> Option<u32>;
     /// The JSON document at `key`.
-    #[doc(hidden)]
     fn json(&self, _key: &[u8]) -> Option<Box<dyn Json + '_>> {
         None
     }
     /// The work units that all [`Json::select`] calls have taken so far.
-    #[doc(hidden)]
     fn path_units(&self) -> usize {
         0
     }
     /// The address of a hash field's value, if it has one. It is valid until the key is refreshed
     /// or the epoch changes.
-    #[doc(hidden)]
     fn address(&self, _key: &[u8], _field: &[u8]) -> Option<u32> {
         None
     }
     /// The value at an address, given the lengths of the field's name and value.
-    #[doc(hidden)]
     fn value_at(&self, _address: u32, _name_bytes: usize, _value_bytes: usize) -> Option<&[u8]> {
         None
     }
     /// Changes when the values of unchanged keys may have moved.
-    #[doc(hidden)]
     fn address_epoch(&self) -> u32 {
         0
     }
@@ -87,11 +82,9 @@ pub trait Hash {
 }
 
 /// Receives JSON values. An error ends the iteration.
-#[doc(hidden)]
 pub type JsonVisitor<'a> = &'a mut dyn FnMut(&dyn JsonValue) -> Result<()>;
 
 /// A JSON document, read in place.
-#[doc(hidden)]
 pub trait Json {
     /// The key's partition.
     fn partition(&self) -> u8;
@@ -102,7 +95,6 @@ pub trait Json {
 }
 
 /// A part of a JSON document.
-#[doc(hidden)]
 pub trait JsonValue {
     /// The type, with the content of a scalar.
     fn kind(&self) -> JsonKind<'_>;
@@ -113,7 +105,6 @@ pub trait JsonValue {
 }
 
 /// The type of a [`JsonValue`].
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum JsonKind<'a> {
     Null,

@@ -106,14 +106,12 @@ impl Deref for Context<'_> {
 
 impl<'a> Context<'a> {
     /// The newest format that the transaction may log.
-    #[doc(hidden)]
     pub fn feature_level(&self) -> FeatureLevel {
         self.level
     }
 
     /// A number that IDs must exceed, because clients may remember lower ones from before a
     /// restore. Usually zero.
-    #[doc(hidden)]
     pub fn counter_floor(&self) -> u64 {
         self.counter_floor
     }
@@ -162,7 +160,6 @@ impl<'a> Context<'a> {
     /// Writes versioned keys without a tag. It is faster than [`Context::put`] for new keys in
     /// ascending order. From feature level 6, a new key that ends with its value joins a posting
     /// list. The handler must pass an error on.
-    #[doc(hidden)]
     pub fn put_all<'p>(&mut self, pairs: impl Iterator<Item = (&'p [u8], &'p [u8])>) -> Result<()> {
         let mut ops = Vec::with_capacity(pairs.size_hint().1.unwrap_or(0));
         for (key, value) in pairs {
@@ -240,7 +237,6 @@ impl<'a> Context<'a> {
     }
 
     /// Like [`Context::wait`], for a handler that has not seen the changes of `revision` and later.
-    #[doc(hidden)]
     pub fn wait_before(&mut self, revision: Revision, timeout_ms: u64, wake: Wake) {
         self.wait = self.can_wait().then_some(Wait {
             timeout_ms,
@@ -251,7 +247,6 @@ impl<'a> Context<'a> {
 
     /// Like [`Context::wait`], until a handler [raises](Context::raise) the signal or the
     /// [`Context::cache`] is reset. No write wakes it.
-    #[doc(hidden)]
     pub fn wait_for_signal(&mut self, timeout_ms: u64, signal: Signal) {
         if self.can_wait() {
             self.signals.expect(signal);
@@ -264,7 +259,6 @@ impl<'a> Context<'a> {
     }
 
     /// Reruns the commands that wait for a signal, even if this transaction fails.
-    #[doc(hidden)]
     pub fn raise(&mut self, signal: Signal) {
         self.signals.raise(signal);
     }
@@ -284,7 +278,6 @@ impl<'a> Context<'a> {
 
     /// Makes the reply wait until the transaction is durable, at every durability level that has a
     /// WAL. The handler must write.
-    #[doc(hidden)]
     pub fn require_wal_wait(&mut self) {
         self.wal_wait = WalWait::Required;
     }
@@ -295,7 +288,6 @@ impl<'a> Context<'a> {
     }
 
     /// Whether [`Context::authorize`] can fail.
-    #[doc(hidden)]
     pub fn is_restricted(&self) -> bool {
         self.attempt.authorizer.is_some()
     }
@@ -328,14 +320,12 @@ impl<'a> Context<'a> {
 
     /// The most that the memory limits allow [`Context::cache`] to hold. It differs between nodes,
     /// so no logged result may depend on it.
-    #[doc(hidden)]
     pub fn cache_bytes_max(&self) -> usize {
         self.cache_bytes_max
     }
 
     /// What is left of the budgets of a service that [serves
     /// snapshots](crate::Service::serves_snapshots).
-    #[doc(hidden)]
     pub fn headroom(&self) -> Headroom {
         self.headroom
     }

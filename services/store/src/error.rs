@@ -35,7 +35,6 @@ impl Error {
     }
 
     /// An error of a search command that has no code, as in Redis. Its first word takes that place.
-    #[doc(hidden)]
     pub fn search(error: SearchError) -> Error {
         let (first_word, rest) = error.words();
         Error::new(first_word, rest)

@@ -10,7 +10,6 @@ mod args;
 mod codec;
 mod context;
 mod error;
-#[doc(hidden)]
 pub mod layout;
 mod level;
 pub mod limits;
@@ -18,11 +17,9 @@ mod mvcc;
 mod range;
 pub mod record;
 mod service;
-#[doc(hidden)]
 pub mod share;
 mod signals;
 mod snapshot;
-#[doc(hidden)]
 pub mod spill;
 mod stores;
 pub mod testing;
@@ -36,7 +33,6 @@ mod waiters;
 pub use args::Args;
 pub use context::{Attempt, Authorizer, Context, Wait, Wake};
 pub use error::{Corrupt, Error, Result};
-#[doc(hidden)]
 pub use level::{FeatureLevel, SharedLevel};
 pub use mvcc::{Change, ChangeKind, Entry, Retention, Revision, Stats, Store};
 pub use range::KeyRange;
@@ -44,14 +40,10 @@ pub use service::{
     Access, Accesses, Command, DeadlineHook, Handler, KeyFinder, Scope, Service, first_key_read,
     first_key_written,
 };
-#[doc(hidden)]
 pub use signals::Signal;
 pub use snapshot::Snapshot;
-#[doc(hidden)]
 pub use stores::defrag::LeafCursor;
-#[doc(hidden)]
 pub use stores::editor::{CHANGE_INDEX_PREFIX, Editor};
-#[doc(hidden)]
 pub use stores::erase::{Erasure, Tally};
 pub use stores::{Outcome, StoreId, Stores};
 pub use tree::Rows;

@@ -1,9 +1,7 @@
 //! Size limits, which bound the time for which one operation occupies a core, and the terms of the
 //! memory limits.
 
-#[doc(hidden)]
 pub use crate::stores::memory::{Allowance, StoreUsage};
-#[doc(hidden)]
 pub use crate::stores::transient::{Headroom, TransientBudget, TransientUsage};
 
 /// The longest versioned key.
@@ -25,9 +23,7 @@ pub const NAME_BYTES_MAX: usize = 256;
 pub const STORES_MAX: usize = 10_000;
 
 /// What a request needs of a server or namespace that has reached its memory limit.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Allocation {
     /// It only reads, deletes or changes data in place, and always runs.
     None,

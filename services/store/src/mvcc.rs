@@ -290,7 +290,6 @@ impl Store {
     }
 
     /// The current key at a position within a range. O(log n).
-    #[doc(hidden)]
     pub fn nth(&self, range: &KeyRange, position: usize) -> Option<Entry<'_>> {
         self.table(Table::Current)
             .range(range)
@@ -300,7 +299,6 @@ impl Store {
 
     /// An estimate of the bytes that the current keys in a range and their values take, from a
     /// sample. A posting counts with its share of its block.
-    #[doc(hidden)]
     pub fn stored_bytes(&self, range: &KeyRange) -> u64 {
         const SAMPLE_KEYS: usize = 32;
         let tree = self.table(Table::Current);

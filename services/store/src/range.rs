@@ -50,13 +50,11 @@ impl KeyRange {
     }
 
     /// Whether no key can be in the range.
-    #[doc(hidden)]
     pub fn is_empty(&self) -> bool {
         !self.contains(&self.start)
     }
 
     /// Whether a key can be in both ranges.
-    #[doc(hidden)]
     pub fn overlaps(&self, other: &KeyRange) -> bool {
         let start = (&self.start).max(&other.start);
         self.contains(start) && other.contains(start)

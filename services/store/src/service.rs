@@ -61,7 +61,6 @@ pub struct Service {
     /// See [`Service::serves_snapshots`].
     pub(crate) trim_limit: Option<TrimLimit>,
     /// See [`Service::spreads`].
-    #[doc(hidden)]
     pub locator: Option<Locator>,
 }
 
@@ -102,7 +101,6 @@ impl Service {
 
     /// Declares which deadlines add data. Those wait while memory is exhausted; all others always
     /// fire. The function must not write.
-    #[doc(hidden)]
     pub const fn deadline_allocates(
         self,
         deadline_allocates: fn(&mut Context<'_>, &[u8]) -> Result<bool>,
@@ -121,7 +119,6 @@ impl Service {
 
     /// Declares that clients keep its revisions. Its stores then start at, or are raised to,
     /// [`Context::counter_floor`].
-    #[doc(hidden)]
     pub const fn raises_revision(self) -> Service {
         Service {
             raises_revision: true,
@@ -132,7 +129,6 @@ impl Service {
     /// Declares that it keeps history only for open snapshots, and stages writes in unversioned
     /// rows. Both then have a [budget](crate::limits::TransientBudget). History beyond it is
     /// compacted, but not past `trim_limit`.
-    #[doc(hidden)]
     pub const fn serves_snapshots(self, trim_limit: TrimLimit) -> Service {
         Service {
             trim_limit: Some(trim_limit),
@@ -141,7 +137,6 @@ impl Service {
     }
 
     /// Sets the hook for `NAMESPACE ERASE`. Without one, its stores are reported as skipped.
-    #[doc(hidden)]
     pub const fn on_erase(self, on_erase: EraseHook) -> Service {
         Service {
             on_erase: Some(on_erase),
@@ -150,7 +145,6 @@ impl Service {
     }
 
     /// Lets a namespace have several stores; see [`crate::layout`].
-    #[doc(hidden)]
     pub const fn spreads(self, locator: Locator) -> Service {
         Service {
             locator: Some(locator),
@@ -257,7 +251,6 @@ impl Command {
 
     /// Declares what it reads, so that cold leaves are read before it runs. Any other read of one
     /// blocks its core.
-    #[doc(hidden)]
     pub const fn prefetch(self, find: ReadFinder) -> Command {
         Command {
             reads: Reads::Found(find),
@@ -267,7 +260,6 @@ impl Command {
 
     /// Like [`Command::prefetch`], if its [keys](Command::keys) are the versioned keys that it
     /// reads.
-    #[doc(hidden)]
     pub const fn prefetches_keys(self) -> Command {
         Command {
             reads: Reads::Keys,
@@ -311,7 +303,6 @@ impl Command {
     }
 
     /// Whether it holds something while it is blocked, such as a place in a queue.
-    #[doc(hidden)]
     pub const fn needs_cancellation(&self) -> bool {
         self.on_cancel.is_some()
     }
@@ -326,7 +317,6 @@ impl Command {
 
     /// Lets the arguments decide whether it runs when memory is exhausted. [`Command::allow_oom`]
     /// then only names the usual case.
-    #[doc(hidden)]
     pub const fn allocation(self, find: AllocationFinder) -> Command {
         Command {
             allocation: Some(find),
@@ -335,14 +325,12 @@ impl Command {
     }
 
     /// Whether it was declared with [`Command::allocation`].
-    #[doc(hidden)]
     pub const fn has_varying_allocation(&self) -> bool {
         self.allocation.is_some()
     }
 
     /// What a request needs when memory is exhausted. A malformed one needs nothing, since its
     /// handler rejects it.
-    #[doc(hidden)]
     pub fn allocation_of(&self, args: &[&[u8]]) -> Allocation {
         match self.allocation {
             Some(find) => find(&mut Args::new(args)).unwrap_or(Allocation::None),
@@ -361,7 +349,6 @@ impl Command {
     }
 
     /// Like [`Command::checks_keys`], for the requests that have `keyword` as an argument.
-    #[doc(hidden)]
     pub const fn checks_keys_with(self, keyword: &'static str) -> Command {
         Command {
             authorizer_keyword: Some(keyword),
@@ -370,7 +357,6 @@ impl Command {
     }
 
     /// Whether a request may call [`Context::authorize`].
-    #[doc(hidden)]
     pub fn authorizes<'a>(&self, mut args: impl Iterator<Item = &'a [u8]>) -> bool {
         self.needs_authorizer
             && self

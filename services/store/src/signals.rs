@@ -11,7 +11,6 @@ const RAISED_MAX: usize = 1024;
 const AWAITED_MAX: usize = 65_536;
 
 /// Names an event within one store. Its meaning is up to the service.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Signal(pub u128);
 

@@ -54,7 +54,6 @@ impl Snapshot {
 
     /// Whether the next chunk starts with a cold leaf that is still being read. Taking it now would
     /// block.
-    #[doc(hidden)]
     pub fn awaits_disk(&mut self) -> bool {
         let tables = self
             .stores
@@ -69,13 +68,11 @@ impl Snapshot {
 
     /// Makes [`Snapshot::next_chunk`] refer to the cold leaves in linked segments instead of
     /// reading them.
-    #[doc(hidden)]
     pub fn set_incremental(&mut self) {
         self.is_incremental = true;
     }
 
     /// The next chunk, with a location if it stands for a cold leaf.
-    #[doc(hidden)]
     pub fn next_chunk(&mut self) -> Option<(StoreId, Vec<u8>, Option<Location>)> {
         let store = self.stores.last_mut()?;
         while let Some(table) = store.tables.len().checked_sub(1) {

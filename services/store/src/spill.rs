@@ -142,7 +142,6 @@ impl<'a> Prefetch<'a> {
 impl Store {
     /// For a key that a request learns of while it runs. Returns whether it can be read now.
     /// Otherwise its leaf is on its way from the disk, for a later request.
-    #[doc(hidden)]
     pub fn start_reading(&self, key: &[u8]) -> bool {
         let tree = self.table(Table::Current);
         tree.saved_bytes() == 0 || tree.prefetch(key, Span::ROW, Reader::Request)

@@ -126,13 +126,11 @@ impl Stores {
     }
 
     /// The feature level that transactions see. It is the latest unless it is replaced.
-    #[doc(hidden)]
     pub fn level(&self) -> &SharedLevel {
         &self.level
     }
 
     /// Replaces [`Stores::level`] with the server's.
-    #[doc(hidden)]
     pub fn share_level(&mut self, level: SharedLevel) {
         self.level = level;
     }
@@ -157,7 +155,6 @@ impl Stores {
 
     /// Like [`Stores::execute`], on the store that the caller has located. Failing to locate one is
     /// an error without effects.
-    #[doc(hidden)]
     pub fn execute_on(
         &mut self,
         id: Result<StoreId>,
@@ -330,7 +327,6 @@ impl Stores {
     }
 
     /// Whether the last command called [`Context::require_wal_wait`].
-    #[doc(hidden)]
     pub fn requires_wal_wait(&self) -> bool {
         self.wal_wait == WalWait::Required
     }
@@ -397,7 +393,6 @@ impl Stores {
 
     /// Stops the background work of the selected stores, whose clients cannot reach them to renew
     /// their leases.
-    #[doc(hidden)]
     pub fn suspend(&mut self, select: impl Fn(&StoreId) -> bool) {
         for id in self.ids(select) {
             self.slot_mut(&id).is_suspended = true;
@@ -406,7 +401,6 @@ impl Stores {
     }
 
     /// Ends [`Stores::suspend`], and schedules the resume hook of the stores that it stopped.
-    #[doc(hidden)]
     pub fn end_suspension(&mut self) {
         for id in self.ids(|id| self.slots[id].is_suspended) {
             let slot = self.slot_mut(&id);

@@ -57,13 +57,11 @@ impl Harness {
     }
 
     /// How often a blocked command has been woken.
-    #[doc(hidden)]
     pub fn reruns(&self) -> u64 {
         self.reruns
     }
 
     /// Sets what [`crate::Context::cache_bytes_max`] returns.
-    #[doc(hidden)]
     pub fn limit_caches(&mut self, cache_bytes: usize) {
         self.leader.set_allowances(
             Allowance {
@@ -76,7 +74,6 @@ impl Harness {
     }
 
     /// Sets the server's budget for a service that serves snapshots.
-    #[doc(hidden)]
     pub fn limit_transactions(&mut self, budget: crate::limits::TransientBudget) {
         self.leader.set_transient_budgets(budget, None);
         self.settle();
@@ -300,7 +297,6 @@ impl Rng {
 
 /// A spill log in memory. Like the real one, it reuses IDs. A prefetch is complete when it is
 /// repeated.
-#[doc(hidden)]
 #[derive(Default)]
 pub struct MemorySpill(Mutex<SpillState>);
 
@@ -312,7 +308,6 @@ struct SpillState {
     blocking_reads: usize,
 }
 
-#[doc(hidden)]
 impl MemorySpill {
     pub fn entries(&self) -> usize {
         self.lock().entries.len()

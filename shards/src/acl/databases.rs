@@ -10,7 +10,6 @@ use std::fmt;
 const NO_SUCH_DATABASE: BadRule = "The provided database ID is out of range";
 
 /// One item of a `db=` rule.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DbGrant {
     /// A database.

@@ -14,7 +14,6 @@ use crate::Db;
 use crate::command::properties::{Action, NamespaceAction, properties_of};
 use crate::command::table::find_full;
 use crate::command::{COMMANDS_BY_NUMBER, Command, Flags, Keys};
-#[doc(hidden)]
 pub use databases::DbGrant;
 pub use ordered::OrderedMap;
 pub use reach::{Find, Reach, by_number};
@@ -247,7 +246,6 @@ impl Permissions {
     }
 
     /// Whether any command may run in `db`.
-    #[doc(hidden)]
     pub fn allows_db(&self, db: Db) -> bool {
         self.selectors(self.root.allows_database(db))
             .any(|selector| selector.allows_db(db))
@@ -261,7 +259,6 @@ impl Permissions {
     }
 
     /// Whether the `db=` rules let a subscriber receive the keyspace notifications of `db`.
-    #[doc(hidden)]
     pub fn may_observe(&self, db: Db) -> bool {
         static SUBSCRIBING: LazyLock<[u16; 2]> = LazyLock::new(|| {
             [&b"subscribe"[..], b"psubscribe"]
@@ -280,7 +277,6 @@ impl Permissions {
     }
 
     /// The items of its own `db=` rules, without those of its roles.
-    #[doc(hidden)]
     pub fn db_grants(&self) -> impl Iterator<Item = &DbGrant> {
         self.own_selectors()
             .filter_map(Selector::db_grants)
@@ -288,7 +284,6 @@ impl Permissions {
     }
 
     /// Replaces or removes each item of [`Permissions::db_grants`].
-    #[doc(hidden)]
     pub fn map_db_grants(&mut self, mut map: impl FnMut(&DbGrant) -> Option<DbGrant>) {
         std::iter::once(&mut self.root)
             .chain(&mut self.others)
@@ -296,7 +291,6 @@ impl Permissions {
     }
 
     /// The root selector's databases, if a role allows others.
-    #[doc(hidden)]
     pub fn limit_on_roles(&self) -> Option<&[DbGrant]> {
         let limit = self.root.db_grants()?;
         let is_within = |selector: &Selector| {

@@ -90,7 +90,6 @@ impl SinkCursor {
     }
 
     /// The error of a sink whose cursor is ahead of the data, with the steps for its kind.
-    #[doc(hidden)]
     pub fn why_rolled_back(reads_through: bool) -> &'static str {
         if reads_through {
             READ_THROUGH_ROLLED_BACK

@@ -93,7 +93,7 @@ impl Region {
 
     fn get(&self, key: &str) -> Option<String> {
         self.shard
-            .peek(DB, &self.shard.key(key.as_bytes()), self.now)
+            .peek_key(DB, &self.shard.key(key.as_bytes()), self.now)
             .map(|found| String::from_utf8_lossy(found.value).into())
     }
 

@@ -28,7 +28,6 @@ const BAD_TAG_COUNT: &str = "ERR TAGS needs a count of at most 256, and then tha
 impl Shard {
     /// Call before each write. It ends the leases of the command's keys even if it then changes
     /// nothing: a `DEL` of an absent key means that a value being computed is out of date.
-    #[doc(hidden)]
     #[cold]
     pub fn overtake_fills(&mut self, command: &Command, args: Args<'_>, db: Db) {
         // A fill that is refused must not end the lease of another client.
@@ -202,7 +201,6 @@ pub(super) fn is_linked(shard: &Shard, call: &Call<'_, '_>) -> bool {
 }
 
 /// Parses the value of `TAGS`, which starts at `index`. Also returns the index after it.
-#[doc(hidden)]
 pub fn tags_at(args: Args<'_>, index: usize) -> Result<(Vec<TagHash>, usize), &'static str> {
     let count = (index < args.len()).then(|| number::parse_u64(args.get(index)));
     let count = count.flatten().filter(|count| *count <= TAGS_MAX as u64);
@@ -212,7 +210,6 @@ pub fn tags_at(args: Args<'_>, index: usize) -> Result<(Vec<TagHash>, usize), &'
 }
 
 /// Parses the value of `STALE`.
-#[doc(hidden)]
 pub fn stale_ms(text: &[u8]) -> Result<u64, &'static str> {
     let ms = number::parse_u64(text).filter(|ms| *ms <= Deadline::MAX.0);
     ms.ok_or("ERR STALE must be a number of milliseconds")

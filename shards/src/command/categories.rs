@@ -1,5 +1,4 @@
-//! ACL categories, including those that the released [`Category`] lacks. Unstable: this module may
-//! change in any release.
+//! ACL categories, including those that the released [`Category`] lacks.
 
 use super::properties::Attribute;
 use super::{Category, Command};

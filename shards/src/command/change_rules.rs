@@ -145,7 +145,6 @@ fn outgrows_limit(
 
 impl Shard {
     /// Like [`refusal`], and also checks the size of the value that a command may extend.
-    #[doc(hidden)]
     pub fn change_refusal(
         &self,
         command: &Command,

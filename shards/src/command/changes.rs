@@ -1,4 +1,4 @@
-//! What a command changes. Unstable: this module may change in any release.
+//! What a command changes.
 //!
 //! Before a command runs, its table row and arguments give the keys that it may write, for quotas
 //! and TTL rules. Afterwards, a [`ChangeRecord`] describes what it did, for the WAL, replicas and
@@ -19,7 +19,6 @@ use wire::Args;
 /// The handler's part stays in the shard's reusable buffers: the modified keys and the rewritten
 /// commands. The table row supplies the rest.
 #[derive(Clone, Copy)]
-#[non_exhaustive]
 pub struct ChangeRecord<'a> {
     pub command: &'a Command,
     pub args: Args<'a>,
@@ -33,7 +32,6 @@ pub struct ChangeRecord<'a> {
 
 /// The kind of change that a command made.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Effect {
     /// Nothing changed, apart from expiry and eviction.
     None,

@@ -10,7 +10,6 @@ use wire::Args;
 /// A read searches a shorter cold collection in its packed form, and leaves it cold.
 const RESTORED_BYTES_MIN: usize = 16 << 10;
 
-#[doc(hidden)]
 impl Shard {
     /// Call before a command runs. Gives the cold collections that it changes, and the long ones
     /// that it reads, their large form back.

@@ -94,7 +94,7 @@ impl Shard {
         let mut payload = Vec::new();
         for db in (0..self.db_count()).map(Db) {
             let mut keys = Vec::new();
-            self.scan(db, Cursor::default(), usize::MAX, now, &mut |found| {
+            self.scan_keys(db, Cursor::default(), usize::MAX, now, &mut |found| {
                 keys.push(found.key.to_vec())
             });
             for key in keys {

@@ -81,7 +81,6 @@ impl Shard {
 
     /// Call before [`Shard::excerpt`]. Evicts the key if the command needs its value and that is
     /// unreadable. Returns whether it did.
-    #[doc(hidden)]
     pub fn evict_unreadable_input(
         &mut self,
         command: &Command,

@@ -93,7 +93,6 @@ pub fn pfcount(shard: &mut Shard, call: &mut Call<'_, '_>) {
 
 /// One shard's part of a `PFCOUNT`. The reply is the union of its keys as a bulk string, or an
 /// error followed by the index of the failed key among them.
-#[doc(hidden)]
 pub fn pfcount_part(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let mut union: Option<Registers> = None;
     for index in 1..call.args.len() {
@@ -115,7 +114,6 @@ pub fn pfcount_part(shard: &mut Shard, call: &mut Call<'_, '_>) {
 }
 
 /// The result of a `PFCOUNT`, from the values that [`pfcount_part`] has replied with.
-#[doc(hidden)]
 pub fn count_union<'a>(values: impl Iterator<Item = &'a [u8]>) -> u64 {
     let mut registers = Registers::default();
     for value in values {

@@ -1,4 +1,4 @@
-//! Writes the elements of a long reply in slices. Unstable: this module may change in any release.
+//! Writes the elements of a long reply in slices.
 //!
 //! A handler writes the header of its reply, and passes a [`Selection`] to [`write_elements`]. By
 //! default that writes all of it. A caller that can reply later takes these steps instead:
@@ -160,21 +160,18 @@ impl LongReply {
 impl Shard {
     /// Lets the next handler leave out the elements of a long reply. [`Shard::take_long_reply`]
     /// must follow it.
-    #[doc(hidden)]
     #[inline]
     pub fn allow_long_reply(&mut self) {
         self.long_reply = Mode::MayDefer;
     }
 
     /// Whether the handler has left them out. Its output must then be discarded.
-    #[doc(hidden)]
     #[inline]
     pub fn has_long_reply(&self) -> bool {
         matches!(self.long_reply, Mode::Deferred(_))
     }
 
     /// The elements that the handler has left out, if any.
-    #[doc(hidden)]
     #[inline]
     pub fn take_long_reply(&mut self) -> Option<LongReply> {
         let reply = match self.long_reply {
@@ -186,7 +183,6 @@ impl Shard {
     }
 
     /// Tells the next handler that the caller has the elements of `reply`, if it is complete.
-    #[doc(hidden)]
     pub fn begin_written_reply(&mut self, reply: &LongReply) {
         if reply.written == reply.selection.count {
             self.long_reply = Mode::Written(reply.selection);
@@ -194,7 +190,6 @@ impl Shard {
     }
 
     /// Whether the handler has written only the header for those elements.
-    #[doc(hidden)]
     pub fn end_written_reply(&mut self) -> bool {
         matches!(std::mem::take(&mut self.long_reply), Mode::Confirmed)
     }

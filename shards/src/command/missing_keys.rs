@@ -37,7 +37,6 @@ fn needed_keys<'a>(
     named_keys(command, args, db).filter(move |_| needs_keys)
 }
 
-#[doc(hidden)]
 impl Shard {
     /// A cheap test that is true whenever [`Shard::require_keys`] would make a request wait.
     #[inline(never)]

@@ -9,13 +9,9 @@
 pub mod bits;
 pub mod blocking;
 mod bloom;
-#[doc(hidden)]
 pub mod cache;
-#[doc(hidden)]
 pub mod categories;
-#[doc(hidden)]
 pub mod change_rules;
-#[doc(hidden)]
 pub mod changes;
 mod cold_keys;
 pub mod counters;
@@ -23,7 +19,6 @@ pub mod dump;
 pub mod errors;
 mod excerpt;
 pub mod expire;
-#[doc(hidden)]
 pub mod fused;
 pub mod geo;
 pub mod hash_expire;
@@ -36,12 +31,10 @@ mod json;
 pub mod keys;
 pub mod lcs;
 pub mod lists;
-#[doc(hidden)]
 pub mod long_reply;
 mod memcached;
 mod missing_keys;
 pub mod object;
-#[doc(hidden)]
 pub mod properties;
 mod reply_limit;
 pub mod scan;
@@ -59,8 +52,6 @@ pub mod table;
 pub(crate) mod test_support;
 pub mod validate;
 
-#[doc(hidden)]
-pub use crate::compat::in_command::*;
 pub use introspect::keys_with_access;
 pub use spec::{Category, Command, Flags, Handler, KeyAccess, Keys, Spread};
 pub use table::{

@@ -1,5 +1,4 @@
-//! The static properties of a command that `COMMAND INFO` does not report. Unstable: this module
-//! may change in any release.
+//! The static properties of a command that `COMMAND INFO` does not report.
 //!
 //! A command's table row declares them. Code outside the table and the handlers reads them instead
 //! of comparing names.
@@ -18,7 +17,6 @@ use wire::Args;
 /// What other subsystems need to know of a command. The defaults suit a command that only reads its
 /// keys.
 #[derive(Clone, Copy)]
-#[non_exhaustive]
 pub struct Properties {
     /// Its part in a protocol that the server implements outside the handler.
     pub action: Action,
@@ -142,7 +140,6 @@ impl Properties {
 
 /// A yes-or-no property. Subcommands inherit those of their container.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Attribute {
     /// An engine command that may run while earlier requests are in flight, because it uses only
     /// the connection or orders itself after them.
@@ -216,7 +213,6 @@ pub enum Attribute {
 /// The part that a command plays in a protocol that spans subsystems, such as transactions or
 /// replication. Aliases share an action.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Action {
     /// Only its handler interprets the command. This holds for most commands.
     None,
@@ -276,7 +272,6 @@ pub enum Action {
 
 /// How the first argument identifies the code to run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ScriptSource {
     Text,
     Digest,
@@ -285,7 +280,6 @@ pub enum ScriptSource {
 
 /// A change of the function libraries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum LibraryAction {
     Load,
     Delete,
@@ -295,7 +289,6 @@ pub enum LibraryAction {
 
 /// A change of a namespace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum NamespaceAction {
     Create,
     Configure,
@@ -306,7 +299,6 @@ pub enum NamespaceAction {
 
 /// An operation on whole databases, of which each shard runs a part.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum KeyspaceAction {
     /// Counts the keys.
     Count,
@@ -327,7 +319,6 @@ pub enum KeyspaceAction {
 /// The data that a command takes unchanged from one key to another.
 /// [`Spread::Move`](super::Spread::Move) covers list elements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Transfer {
     None,
     /// Copies the first key's value to the second key, which may be in another database.
@@ -357,7 +348,6 @@ pub(crate) enum Inputs {
 
 /// How a write is propagated to replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Form {
     /// Verbatim: the result does not depend on the previous value, or on its type.
     Verbatim,

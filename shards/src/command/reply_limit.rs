@@ -17,7 +17,6 @@ pub(super) const TOO_LARGE: &str =
 
 impl Shard {
     /// The size beyond which a reply from this shard counts as repeating its data.
-    #[doc(hidden)]
     #[inline]
     pub fn reply_bytes_max(&self, db: Db) -> usize {
         BASE_BYTES

@@ -3,8 +3,6 @@
 //! Cursors are opaque to clients. Those in this module are local to a shard. The engine scans the
 //! shards in order and encodes the shard number in the cursor it returns.
 
-pub use crate::compat::in_scan::*;
-
 use super::sets::IntMembers;
 use super::{Call, errors};
 use crate::collection::WrongKind;

@@ -29,7 +29,6 @@ pub(crate) fn discard(shard: &mut Shard, call: &mut Call<'_, '_>) {
     call.reply.integer(was_deleted.into());
 }
 
-#[doc(hidden)]
 impl Shard {
     /// Acknowledges `cursor`, and reads what follows it. `None` unless its sink is in force. The
     /// page may be sent once everything that this shard has logged is committed.

@@ -4,12 +4,9 @@
 //! and scans in `members`.
 
 pub mod algebra;
-#[doc(hidden)]
 pub mod members;
 pub mod pop;
 pub mod range;
-
-pub use crate::compat::in_sorted_sets::*;
 
 use super::{Call, errors};
 use crate::collection::sorted_set::SortedSet;

@@ -316,7 +316,6 @@ impl Command {
     }
 
     /// Sets the argument syntax and the summary.
-    #[doc(hidden)]
     pub const fn docs(self, syntax: &'static str, summary: &'static str) -> Command {
         Command {
             syntax,
@@ -583,7 +582,6 @@ pub enum Spread {
 
 /// An ACL category: a named set of commands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(missing_docs, reason = "the variants are Redis's category names")]
 pub enum Category {
     Keyspace,
     Read,
@@ -754,14 +752,11 @@ impl Flags {
     /// Touches keys that no argument names.
     pub const TOUCHES_ARBITRARY_KEYS: Flags = Flags(1 << 20);
     /// Running it again would give another result, so the WAL gets the records that it leaves.
-    #[doc(hidden)]
     pub const LOGS_RECORDS: Flags = Flags(1 << 27);
     /// Runs when memory is exhausted although it may allocate, so it draws on a reserve.
-    #[doc(hidden)]
     pub const MAY_GROW: Flags = Flags(1 << 28);
     /// May allocate far more than the size of its arguments, so admitting its transaction does not
     /// bound it.
-    #[doc(hidden)]
     pub const AMPLIFIES: Flags = Flags(1 << 29);
     /// Belongs to a service and runs on a versioned store; see [`crate::stores`].
     pub const SERVICE: Flags = Flags(1 << 30);
@@ -796,7 +791,6 @@ impl Flags {
     }
 
     /// Whether any of `other` is set.
-    #[doc(hidden)]
     #[inline]
     pub const fn has_any(self, other: Flags) -> bool {
         self.0 & other.0 != 0

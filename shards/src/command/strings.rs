@@ -15,7 +15,6 @@ pub fn get(shard: &mut Shard, call: &mut Call<'_, '_>) {
 }
 
 /// What [`get_or_share`] leaves to its caller.
-#[doc(hidden)]
 pub enum Unfinished {
     /// A large value. The reply ends after its header.
     Shared(SharedBytes),
@@ -24,7 +23,6 @@ pub enum Unfinished {
 }
 
 /// `GET`. With `may_share`, it neither copies a large value nor blocks on a cold one.
-#[doc(hidden)]
 #[inline(always)]
 pub fn get_or_share(
     shard: &mut Shard,

@@ -26,7 +26,6 @@ pub struct Argument {
 
 /// The type of an argument.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(missing_docs, reason = "the names are the documentation")]
 pub enum ArgumentKind {
     String,
     Integer,

@@ -214,7 +214,6 @@ static FIRST_SUBCOMMAND: [u16; TOP_COUNT] = {
 };
 
 /// The properties of the command with this number.
-#[doc(hidden)]
 #[inline]
 pub fn properties_of(number: u16) -> &'static Properties {
     &PROPERTIES[usize::from(number)]
@@ -223,7 +222,6 @@ pub fn properties_of(number: u16) -> &'static Properties {
 impl Command {
     /// The properties that its table row declares. O(1) for a reference into the table; a copy is
     /// looked up by name.
-    #[doc(hidden)]
     #[inline]
     pub fn properties(&self) -> &'static Properties {
         self.index_in(&COMMANDS_ORDERED)

@@ -144,7 +144,7 @@ fn hit_ratios(eviction: Eviction, requests: usize) -> (f64, f64) {
     let our_ratio = run(&mut Rng::new(1), &mut |index, now| {
         let bytes = key_bytes(index);
         let key = ours.key(&bytes);
-        if ours.read(Db(0), &key, now).is_some() {
+        if ours.read_key(Db(0), &key, now).is_some() {
             return true;
         }
         assert!(ours.make_room(now));
@@ -322,7 +322,7 @@ fn one_seed_evicts_the_same_keys() {
             );
             let used = key_bytes(index / 2);
             let key = shard.key(&used);
-            shard.read(Db(0), &key, START + index as u64);
+            shard.read_key(Db(0), &key, START + index as u64);
         }
         shard.digest(Db(0), START)
     };
@@ -365,7 +365,7 @@ fn lfu_counter_grows_logarithmically_and_decays() {
 fn look_aside(shard: &mut Shard, index: usize, expiry: Expiry, now: u64) -> bool {
     let bytes = key_bytes(index);
     let key = shard.key(&bytes);
-    let is_hit = shard.read(Db(0), &key, now).is_some();
+    let is_hit = shard.read_key(Db(0), &key, now).is_some();
     if !is_hit {
         assert!(shard.make_room(now));
         shard.put(Db(0), &key, Kind::String, &bytes, expiry, now);
@@ -596,7 +596,7 @@ fn no_eviction_while_pending_frees_suffice() {
             shard.snapshot_begin(large.partition(), START);
         }
         shard.set_memory_budget(Some(shard.used_bytes() - 100_000));
-        while shard.peek(Db(0), &large, START + 100_000).is_some() {
+        while shard.peek_key(Db(0), &large, START + 100_000).is_some() {
             assert!(shard.make_room(START + 100_000));
         }
         let evicted = shard.counts().evicted;

@@ -1,5 +1,4 @@
-//! The text, meta and binary protocols of memcached. Unstable: this module may change in any
-//! release.
+//! The text, meta and binary protocols of memcached.
 //!
 //! A [`Parser`] maps a request for an item onto a [`Row`] of the command table, with arguments that
 //! are spans of the input. The row's handler decodes them as `Options`, and writes the reply in the

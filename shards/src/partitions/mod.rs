@@ -10,7 +10,6 @@ mod import;
 mod tests;
 
 pub use crate::ownership::{Ownership, State};
-#[doc(hidden)]
 pub use crate::shard::partitions::RELEASED;
 pub use crate::shard::partitions::{Partitions, Usage};
 pub use export::{Export, Flushed, Tail};
@@ -56,7 +55,6 @@ impl<'a> Change<'a> {
     }
 
     /// The opposite of [`Change::encode`].
-    #[doc(hidden)]
     pub fn decode(body: Body<'a>) -> Option<Change<'a>> {
         let Body::Store {
             key,

@@ -15,7 +15,6 @@ use crate::value::{Type, ValueType};
 
 /// The server that will read an RDB file or a `DUMP` payload.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Dialect {
     /// Redis before 8.8 and Valkey before 9.0.
     #[default]
@@ -75,7 +74,6 @@ impl Collection<'_> {
     }
 
     /// Whether it is a stream with state that only [`Dialect::Redis8_8`] keeps.
-    #[doc(hidden)]
     pub fn has_producers(&self) -> bool {
         self.kind() == Kind::Stream && stream::has_producers(self.packed())
     }
@@ -86,7 +84,6 @@ impl Collection<'_> {
     }
 
     /// Like [`Collection::encode_for`], but faster, because it does not compress.
-    #[doc(hidden)]
     pub fn encode_plain_for(&self, dialect: Dialect, out: &mut Vec<u8>) {
         let mut encoder = Encoder::new(dialect, out);
         encoder.text = encode_text_plain;

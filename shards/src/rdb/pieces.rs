@@ -50,7 +50,6 @@ impl Leaf {
 
     /// A leaf for a file that no commands follow. If a hash has field TTLs, reading the file needs
     /// Redis 7.4 or later.
-    #[doc(hidden)]
     pub fn with_field_ttls() -> Leaf {
         Leaf {
             includes_field_ttls: true,
@@ -81,7 +80,6 @@ impl Leaf {
     ///
     /// # Errors
     /// If `items` is malformed.
-    #[doc(hidden)]
     pub fn add_with_usage(
         &mut self,
         mut items: &[u8],

@@ -165,7 +165,6 @@ impl<R: BufRead> Reader<R> {
     }
 
     /// Like [`Reader::resume`], but first reads the templates at the start of the file.
-    #[doc(hidden)]
     pub fn resume_in_file(mut input: R, position: Position) -> Result<Reader<R>, ReadError>
     where
         R: Seek,
@@ -231,7 +230,6 @@ impl<R: BufRead> Reader<R> {
 
     /// The key and the `DUMP` payload of the value just returned as [`Value::Other`], if it has one
     /// of this server's extension types.
-    #[doc(hidden)]
     pub fn extension_value(&self) -> Option<(&[u8], &[u8])> {
         (self.key_type == Some(TYPE_MODULE) && !self.packed.is_empty())
             .then_some((&self.name, &self.packed))
@@ -239,7 +237,6 @@ impl<R: BufRead> Reader<R> {
 
     /// The `FT.*` commands that recreate what was just returned as [`Item::ModuleData`]. `None` if
     /// that belongs to another module, or has an unknown encoding.
-    #[doc(hidden)]
     pub fn search_definitions(&self) -> Option<&[Vec<Vec<u8>>]> {
         self.search_definitions.as_deref()
     }
@@ -273,7 +270,6 @@ impl<R: BufRead> Reader<R> {
     }
 
     /// Like [`Reader::next`]. For a key, it also returns the eviction state.
-    #[doc(hidden)]
     pub fn next_with_usage(&mut self) -> Result<(Item<'_>, KeyUsage), ReadError> {
         let mut usage = KeyUsage::default();
         let item = self.read_item(&mut usage)?;

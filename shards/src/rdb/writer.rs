@@ -83,7 +83,6 @@ impl<W: Write> Writer<W> {
     }
 
     /// Sets the eviction state of the next key.
-    #[doc(hidden)]
     pub fn set_usage(&mut self, usage: KeyUsage) {
         self.next_usage = usage;
     }

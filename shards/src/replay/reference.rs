@@ -1,5 +1,4 @@
-//! Replays a `RENAME` or `COPY` that was logged without its value. Unstable: this module may change
-//! in any release.
+//! Replays a `RENAME` or `COPY` that was logged without its value.
 //!
 //! Such a command has an entry in each of its two partitions, which different shards may replay.
 //! The source's entry [gives](Shard::give) the value, and the target's [takes](Shard::take) it.
@@ -80,7 +79,6 @@ impl Shard {
     ///
     /// # Errors
     /// If the entry names an unknown database.
-    #[doc(hidden)]
     pub fn give(
         &mut self,
         entry: &Entry<'_>,
@@ -121,7 +119,6 @@ impl Shard {
     ///
     /// # Errors
     /// If the entry names an unknown database.
-    #[doc(hidden)]
     pub fn take(
         &mut self,
         entry: &Entry<'_>,

@@ -22,7 +22,6 @@ pub(crate) struct PartitionKeys<'a> {
     id: PartitionId,
 }
 
-#[doc(hidden)]
 impl Shard {
     /// Puts definitions in force, or turns the index off on a shard that does not lead.
     ///

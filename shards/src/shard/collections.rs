@@ -45,13 +45,11 @@ impl Shard {
     }
 
     /// Sets the window that a stream gets with its first idempotent message, unless it has one.
-    #[doc(hidden)]
     pub fn set_idmp_window(&mut self, window: crate::IdmpWindow) {
         assert!(window.is_valid());
         self.idmp_window = window;
     }
 
-    #[doc(hidden)]
     pub fn idmp_window(&self) -> crate::IdmpWindow {
         self.idmp_window
     }
@@ -349,7 +347,6 @@ impl Shard {
 
     /// The name that `TYPE` reports for a live key. Unlike [`Kind`], it distinguishes the extension
     /// types.
-    #[doc(hidden)]
     pub fn type_name(&self, db: Db, key: &Key<'_>, now: u64) -> Option<&'static str> {
         self.live_raw_record(db, key, now)
             .map(|record| Type::of(record).name())

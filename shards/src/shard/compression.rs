@@ -7,7 +7,6 @@ use crate::cold::compression::{
 };
 use crate::key::Db;
 
-#[doc(hidden)]
 impl Shard {
     /// Applies `value-compression`. Values that are already compressed stay so until they are used.
     pub fn set_compression(&mut self, options: CompressionOptions) {

@@ -16,7 +16,6 @@ use std::borrow::Cow;
 /// Table entries visited per step of a search. Each is a cache miss, so a step takes about 0.1 ms.
 const VISITS_PER_STEP: usize = 1024;
 
-#[doc(hidden)]
 impl Shard {
     /// Does a step of a search, and evicts the keys that it finds. Returns whether the search has
     /// ended. An entry that was damaged at its start and still exists then belongs to data that

@@ -10,13 +10,11 @@ impl Shard {
     }
 
     /// Like [`Shard::defrag_begin`], for a cheaper cycle that only frees [`Shard::gap_bytes`].
-    #[doc(hidden)]
     pub fn drain_begin(&mut self) {
         self.defrag.begin(&mut self.expirer, true);
     }
 
     /// The memory between the records in their pages.
-    #[doc(hidden)]
     pub fn gap_bytes(&self) -> usize {
         self.heap.gap_bytes() + self.expirer.dead_bytes()
     }

@@ -120,7 +120,6 @@ fn remembered_bytes(key: &[u8]) -> usize {
 impl Shard {
     /// Starts a digest of the data as it is now, without the keys and fields that expire by
     /// `cutoff_ms`. It reads no key yet.
-    #[doc(hidden)]
     pub fn begin_digest(&mut self, id: u64, cutoff_ms: u64) {
         let partitions = || (0..PARTITION_COUNT).map(PartitionId);
         let stores = partitions().map(|partition| self.stores_digest(partition));
@@ -155,14 +154,12 @@ impl Shard {
     }
 
     /// The number of digests that [`Shard::step_digests`] has yet to return.
-    #[doc(hidden)]
     #[inline]
     pub fn digests_in_progress(&self) -> usize {
         self.digests.len()
     }
 
     /// Advances the oldest digest by about `records`, and returns it if that completes it.
-    #[doc(hidden)]
     pub fn step_digests(&mut self, records: usize) -> Option<Digest> {
         let mut digests = take(&mut self.digests);
         let is_too_large =

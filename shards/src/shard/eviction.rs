@@ -17,7 +17,6 @@ impl Shard {
 
     /// Adapts huge pages and prefaulting to this shard's share of the memory limit and of the free
     /// memory. Call it periodically. It limits no write.
-    #[doc(hidden)]
     pub fn fit_to_limit(&mut self, share_bytes: usize, free_share_bytes: usize) {
         self.heap.fit_to_limit(share_bytes, free_share_bytes);
     }
@@ -36,7 +35,6 @@ impl Shard {
 
     /// Sets the `allkeys-adaptive` policy, which is `allkeys-lru` with access data in which keys
     /// that are seldom used age faster.
-    #[doc(hidden)]
     pub fn set_adaptive_eviction(&mut self) {
         self.evictor.set_policy(Eviction::AllKeysLru);
         self.access
@@ -50,7 +48,6 @@ impl Shard {
 
     /// Decodes the access bits of this shard's records for an RDB file. As in Redis, the file gets
     /// nothing unless a policy uses them.
-    #[doc(hidden)]
     pub fn usage_decoder(&self, now: u64) -> impl Fn(u32) -> KeyUsage {
         let is_used =
             self.evictor.policies().any_is_lru() || self.access.tracking() == Tracking::Frequency;
@@ -62,7 +59,6 @@ impl Shard {
 
     /// Call about ten times per second. An LRU policy then tracks access times to 2 ms; without
     /// these calls, to one second.
-    #[doc(hidden)]
     pub fn age_access_times(&mut self, now: u64) {
         // Spilling and compression order values by their last use, whatever the policy.
         let needs_fine = self.evictor.policies().any_is_lru() || self.spills() || self.compresses();
@@ -126,7 +122,6 @@ impl Shard {
     }
 
     /// Whether any evicted key, expired key or expired field has yet to be drained.
-    #[doc(hidden)]
     #[inline]
     pub fn has_removals(&self) -> bool {
         !self.evictor.evicted().is_empty() || !self.expirer.reports().is_empty()
@@ -167,7 +162,6 @@ impl Shard {
 
     /// Whether [`Shard::sync_ledger`] may have anything to do, provided that only single keys have
     /// changed since its last call.
-    #[doc(hidden)]
     #[inline]
     pub fn needs_ledger_sync(&self) -> bool {
         let membership = self.evictor.membership();
@@ -188,7 +182,6 @@ impl Shard {
     }
 
     /// The memory left under the limit of all shards, negative above it. `None` without a limit.
-    #[doc(hidden)]
     pub fn free_bytes_under_limit(&self) -> Option<isize> {
         self.evictor
             .free_bytes_under_limit(|| self.retained_bytes())
@@ -196,7 +189,6 @@ impl Shard {
 
     /// Whether a key may be evicted at the quota of a database or, given `None`, at the server's
     /// limit.
-    #[doc(hidden)]
     pub fn can_evict(&self, db: Option<Db>) -> bool {
         let policies = self.evictor.policies();
         match db {

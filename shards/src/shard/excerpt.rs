@@ -52,7 +52,6 @@ impl Excerpt {
     }
 
     /// What `TYPE` returns for the key. Its placeholder may have another type.
-    #[doc(hidden)]
     pub fn type_name(&self) -> &'static str {
         self.type_name
     }

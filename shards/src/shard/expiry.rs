@@ -180,7 +180,6 @@ impl Shard {
 
     /// Removes every key and field of a partition that has expired by `now`, so that the clock may
     /// go back afterwards. It scans the whole partition.
-    #[doc(hidden)]
     pub fn expire_partition(&mut self, partition: PartitionId, now: u64) {
         for db in (0..self.db_count()).map(Db) {
             let mut due = Vec::new();
@@ -206,7 +205,6 @@ impl Shard {
     }
 
     /// Lets [`Shard::tick`] continue from an earlier time than it has seen.
-    #[doc(hidden)]
     pub fn rewind_expiry(&mut self) {
         self.expirer.rewind();
     }
@@ -261,7 +259,6 @@ impl Shard {
 
     /// A cheaper [`Shard::next_deadline`], in Unix milliseconds, which may be earlier still. It
     /// also covers [`Shard::take_ended_fill_leases`].
-    #[doc(hidden)]
     #[inline]
     pub fn next_work_ms(&self) -> u64 {
         if self.has_deferred_work() {

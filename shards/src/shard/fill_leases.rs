@@ -7,7 +7,6 @@ use crate::storage::item::TagHash;
 use wire::slot::Slot;
 
 impl Shard {
-    #[doc(hidden)]
     #[inline]
     pub fn has_fill_leases(&self) -> bool {
         !self.fill_leases.is_empty()
@@ -48,13 +47,11 @@ impl Shard {
     }
 
     /// The number of leases in a database.
-    #[doc(hidden)]
     pub fn fill_lease_count(&self, db: Db) -> usize {
         self.fill_leases.len(db)
     }
 
     /// Makes the fills of the current leases fail if they have one of these tags.
-    #[doc(hidden)]
     pub fn invalidate_fills(&mut self, db: Db, tags: &[TagHash]) {
         self.fill_leases.note_invalidation(db, tags);
     }
@@ -65,7 +62,6 @@ impl Shard {
     }
 
     /// Ends the leases of the keys with a prefix.
-    #[doc(hidden)]
     pub fn end_fill_leases_under(&mut self, db: Db, prefix: &[u8]) {
         self.fill_leases
             .end_where(|of, key| of == db && key.starts_with(prefix));
@@ -78,7 +74,6 @@ impl Shard {
 
     /// Ends expired leases, and returns the keys whose blocked clients must try again. Call it
     /// between commands, at [`Shard::next_work_ms`].
-    #[doc(hidden)]
     pub fn take_ended_fill_leases(&mut self, now: u64) -> Vec<(Db, Box<[u8]>)> {
         if now < self.fill_leases.due_ms() {
             return Vec::new();

@@ -20,7 +20,6 @@ impl Shard {
     }
 
     /// Sets the prefixes of the hashes that [`Shard::field_address`] is used for. Those stay plain.
-    #[doc(hidden)]
     pub fn set_addressed_prefixes(&mut self, prefixes: Vec<(Db, Vec<u8>)>) {
         self.indexing.set_addressed_prefixes(prefixes);
     }
@@ -47,7 +46,6 @@ impl Shard {
     }
 
     /// Sets the mean memory of one document in a database's indexes.
-    #[doc(hidden)]
     pub fn set_document_index_bytes(&mut self, db: Db, bytes: usize) {
         self.indexing.set_document_bytes(db, bytes);
     }
@@ -69,7 +67,6 @@ impl Shard {
     /// The address of a field's value. It is valid until the feed reports the key, or
     /// [`Shard::address_epoch`] changes. A packed or detached hash has no addresses, nor has one
     /// with field TTLs.
-    #[doc(hidden)]
     pub fn field_address(&self, db: Db, key: &[u8], field: &[u8], now: u64) -> Option<u32> {
         match self.view_of(
             self.record(self.locate_readable(db, &self.key(key), now)?),
@@ -83,7 +80,6 @@ impl Shard {
     }
 
     /// The value at an address, given the lengths of the field's name and value.
-    #[doc(hidden)]
     #[inline]
     pub fn value_at(&self, address: u32, name_bytes: usize, value_bytes: usize) -> Option<&[u8]> {
         let end = Shape::new(name_bytes, value_bytes, None).bytes();
@@ -93,7 +89,6 @@ impl Shard {
     }
 
     /// Changes when the values of unchanged hashes may have moved.
-    #[doc(hidden)]
     pub fn address_epoch(&self) -> u32 {
         self.indexing.address_epoch()
     }

@@ -161,7 +161,6 @@ impl Shard {
     }
 }
 
-#[doc(hidden)]
 impl Shard {
     /// The longest value that a memcached client may store.
     pub fn item_bytes_max(&self) -> usize {

@@ -79,7 +79,6 @@ impl Shard {
 
     /// Loads the placeholder or store chunk of an
     /// [`Item::Cold`](crate::snapshot::incremental::Item::Cold). `now` is its section's clock.
-    #[doc(hidden)]
     pub fn load_cold(
         &mut self,
         item: &SnapshotItem<'_>,

@@ -56,7 +56,6 @@ impl Shard {
 
     /// Whether a write of `write_bytes` may run. It may not if its database cannot evict, would
     /// have more than an equal share of memory, and another tenant's keys would have to make room.
-    #[doc(hidden)]
     pub fn admit_to_memory_share(&mut self, db: Db, write_bytes: usize) -> bool {
         if !self.spills() || self.evicts_any_key(Some(db), db) || self.can_evict(Some(db)) {
             return true;
@@ -131,7 +130,6 @@ impl Shard {
     }
 
     /// About the memory that stays in use however much is spilled: keys, indexes and tables.
-    #[doc(hidden)]
     pub fn unspillable_bytes_min(&self) -> usize {
         const KEY_BYTES: usize = 64;
         let of_keys = self.dbs.iter().map(|keyspace| {

@@ -40,7 +40,6 @@ impl Shard {
     }
 
     /// Keeps the buffered events through the rollback of a later transaction.
-    #[doc(hidden)]
     pub fn keep_touched(&mut self) {
         self.key_events.keep();
     }
@@ -70,13 +69,11 @@ impl Shard {
 
     /// Sets whether the names of expired hash fields are kept for
     /// [`Shard::take_expired_field_names`].
-    #[doc(hidden)]
     pub fn note_expired_field_names(&mut self, on: bool) {
         let names = self.expired_field_names.take();
         self.expired_field_names = on.then(|| names.unwrap_or_default());
     }
 
-    #[doc(hidden)]
     pub fn take_expired_field_names(&mut self) -> Vec<crate::modified_keys::ExpiredField> {
         let names = self.expired_field_names.as_mut();
         names.map(std::mem::take).unwrap_or_default()

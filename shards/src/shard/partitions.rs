@@ -12,7 +12,6 @@ use crate::store_host::partition_of;
 use std::collections::BTreeMap;
 
 /// The error reply for a request that [`Shard::has_released`] applies to.
-#[doc(hidden)]
 pub const RELEASED: &[u8] = b"-TRYAGAIN the partition has just moved to another group\r\n";
 
 /// Keys per database that [`Shard::partition_usage`] samples.
@@ -79,7 +78,6 @@ impl Shard {
     }
 
     /// Whether [`Shard::has_released`] can be true.
-    #[doc(hidden)]
     #[inline]
     pub fn may_have_released(&self) -> bool {
         self.is_passive && !self.partitions.ownership.is_empty()
@@ -90,7 +88,6 @@ impl Shard {
     ///
     /// A leader waits for the requests that it has admitted before it gives up a partition, but
     /// replay cannot.
-    #[doc(hidden)]
     pub fn has_released(&self, partition: PartitionId) -> bool {
         self.is_passive
             && matches!(
@@ -152,7 +149,6 @@ impl Shard {
     }
 
     /// Deletes a partition's keys and stores before they are loaded again. It is not logged.
-    #[doc(hidden)]
     pub fn clear_partition(&mut self, partition: PartitionId) {
         self.remove_partition(partition);
     }

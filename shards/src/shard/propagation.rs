@@ -6,7 +6,6 @@ use wire::Args;
 
 impl Shard {
     /// Sets whether rewrites for propagation are recorded. They are by default.
-    #[doc(hidden)]
     #[inline]
     pub fn record_propagation(&mut self, is_enabled: bool) {
         self.propagation.set_enabled(is_enabled);
@@ -28,7 +27,6 @@ impl Shard {
     }
 
     /// The rewrite of the command that just changed data, if it recorded one.
-    #[doc(hidden)]
     #[inline]
     pub fn propagation(&self) -> Option<&Propagation> {
         self.propagation

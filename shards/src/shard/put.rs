@@ -46,7 +46,6 @@ impl Shard {
 
     /// Lets the next [`Shard::put`] of the offered key and value keep their buffer instead of
     /// copying it. `None` withdraws the offer.
-    #[doc(hidden)]
     pub fn offer_buffer(&mut self, offer: Option<BufferOffer>) {
         self.offer = offer;
     }

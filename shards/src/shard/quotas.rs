@@ -63,13 +63,11 @@ impl Shard {
     }
 
     /// Whether any key holds a large collection.
-    #[doc(hidden)]
     pub fn has_larges(&self) -> bool {
         !self.larges.is_empty()
     }
 
     /// The memory of a large collection, or zero for any other key. O(1).
-    #[doc(hidden)]
     pub fn large_bytes_of(&self, db: Db, key: &[u8], now: u64) -> usize {
         self.live_raw_record(db, &self.key(key), now)
             .map_or(0, |record| self.large_memory(record))
@@ -77,7 +75,6 @@ impl Shard {
 
     /// Corrects a database's usage for a change of [`Shard::large_bytes_of`], until
     /// [`Shard::weigh_larges`] measures it again.
-    #[doc(hidden)]
     pub fn note_large_change(&mut self, db: Db, before: usize, after: usize) {
         self.quotas.note_large_change(db, before, after);
     }
@@ -113,7 +110,6 @@ impl Shard {
     }
 
     /// Whether a database exceeds this shard's part of its memory quota.
-    #[doc(hidden)]
     pub fn is_over_quota(&self, db: Db) -> bool {
         let bound = self.quotas.of(db);
         bound.is_some_and(|bound| self.full_of(db, bound, 0).is_some())
@@ -138,7 +134,6 @@ impl Shard {
 
     /// About how much eviction could free at a database's quota or, given `None`, at the server's
     /// limit. It takes a database's keys to be of one size. O(n) in the databases.
-    #[doc(hidden)]
     pub fn estimate_evictable_bytes(&self, db: Option<Db>) -> usize {
         let policies = self.evictor.policies();
         if let Some(db) = db {

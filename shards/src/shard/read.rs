@@ -86,7 +86,6 @@ impl<'a> KeyView<'a> {
     }
 
     /// Whether it is a string with the prefix of an item.
-    #[doc(hidden)]
     #[inline]
     pub fn is_item(&self) -> bool {
         self.tag == Tag::ITEM
@@ -132,7 +131,6 @@ pub struct Inspected {
 impl Shard {
     /// Reads a key for a client: counts a hit or a miss and updates the access data. An expired key
     /// is removed and never returned.
-    #[doc(hidden)]
     #[inline]
     pub fn read_key(&mut self, db: Db, key: &Key<'_>, now: u64) -> Option<KeyView<'_>> {
         self.read_record(db, key, now)
@@ -255,14 +253,12 @@ impl Shard {
     }
 
     /// Sets whether reads leave access data unchanged, which turns an LRU policy into LRM.
-    #[doc(hidden)]
     pub fn set_only_writes_touch(&mut self, on: bool) {
         self.only_writes_touch = on;
         self.no_read_touch = on || self.no_touch;
     }
 
     /// Looks up a key without side effects, for conditions and `OBJECT`.
-    #[doc(hidden)]
     #[inline]
     pub fn peek_key(&self, db: Db, key: &Key<'_>, now: u64) -> Option<KeyView<'_>> {
         self.locate_live(db, key, now)
@@ -270,7 +266,6 @@ impl Shard {
     }
 
     /// Like [`Shard::peek_key`], but a cold value is not read, and appears empty.
-    #[doc(hidden)]
     #[inline]
     pub fn peek_metadata(&self, db: Db, key: &Key<'_>, now: u64) -> Option<KeyView<'_>> {
         self.locate_live(db, key, now)

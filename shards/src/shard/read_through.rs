@@ -7,7 +7,6 @@ use crate::key::{Db, PartitionId};
 use crate::read_through::{Fence, Holder, Miss, NOT_LEADING, Presence, Sources};
 use std::ops::Range;
 
-#[doc(hidden)]
 impl Shard {
     /// Call after [`Shard::define_changes`]. A follower passes its leader's definitions, so that it
     /// does not take a missing key for an absent one. All waiters must be scheduled again.

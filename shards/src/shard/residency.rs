@@ -34,13 +34,11 @@ pub(crate) struct Deferred;
 // Reading.
 impl Shard {
     /// The state of the disk tier.
-    #[doc(hidden)]
     #[inline(always)]
     pub fn residency(&self) -> &Residency {
         &self.residency
     }
 
-    #[doc(hidden)]
     #[inline(always)]
     pub fn residency_mut(&mut self) -> &mut Residency {
         &mut self.residency
@@ -201,7 +199,6 @@ impl Shard {
 
     /// Frees the copies of cold values that commands have read. Call it in every event-loop
     /// iteration.
-    #[doc(hidden)]
     #[inline]
     pub fn drop_cold_copies(&mut self) {
         self.residency.drop_copies();
@@ -209,7 +206,6 @@ impl Shard {
 
     /// Like [`Shard::drop_cold_copies`], only if they exceed their limit. Call it between the
     /// commands of a long series.
-    #[doc(hidden)]
     #[inline]
     pub fn limit_cold_copies(&mut self) {
         self.residency.limit_copies();
@@ -217,7 +213,6 @@ impl Shard {
 }
 
 // Spilling.
-#[doc(hidden)]
 impl Shard {
     /// Whether it has a spill log.
     #[inline(always)]

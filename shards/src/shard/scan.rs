@@ -25,7 +25,6 @@ impl Shard {
     /// Visits about `count` live records in hash order from `cursor`. A full scan visits each
     /// record that exists throughout exactly once. Returns the next cursor, or zero at the end. A
     /// value that is on disk appears empty.
-    #[doc(hidden)]
     pub fn scan_keys(
         &self,
         db: Db,
@@ -74,7 +73,6 @@ impl Shard {
     }
 
     /// Counts the keys of each of a partition's slots in database 0. Reads every record of it.
-    #[doc(hidden)]
     pub fn count_slots_of(&self, partition: PartitionId, now: u64) -> Vec<u64> {
         let slot_count = wire::slot::SLOT_COUNT / PARTITION_COUNT;
         let mut counts = vec![0; slot_count.into()];
@@ -90,7 +88,6 @@ impl Shard {
 
     /// Visits the keys of one slot in database 0 until `visit` returns false, for
     /// `CLUSTER GETKEYSINSLOT`.
-    #[doc(hidden)]
     pub fn scan_slot(&self, slot: Slot, now: u64, visit: &mut dyn FnMut(&KeyView<'_>) -> bool) {
         let partition = PartitionId::of(slot).0;
         let mut continues = true;

@@ -19,7 +19,6 @@ use wire::slot::Slot;
 const PREFETCH_GROUP: usize = 16;
 
 /// Where to look for a key.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 pub struct HashedKey {
     /// The table hash of the key.
@@ -43,7 +42,6 @@ pub(crate) enum ShortItem<'a> {
 
 impl Shard {
     /// Prefetches the buckets and records of keys that are about to be used.
-    #[doc(hidden)]
     pub fn prefetch_keys(&self, keys: &[HashedKey]) {
         let home = |key: &HashedKey| {
             self.dbs

@@ -513,7 +513,6 @@ impl Shard {
 
     /// Makes the scan that has just begun refer to the cold values in linked segments instead of
     /// reading them.
-    #[doc(hidden)]
     pub fn snapshot_set_incremental(&mut self) {
         self.snapshot
             .iter_mut()
@@ -538,7 +537,6 @@ impl Shard {
     }
 
     /// Whether the next step of the scan needs a read from the spill log to complete.
-    #[doc(hidden)]
     pub fn snapshot_awaits_disk(&self) -> bool {
         self.snapshot.as_ref().is_some_and(|scan| scan.awaits_disk)
     }

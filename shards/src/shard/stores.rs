@@ -14,19 +14,16 @@ impl Shard {
     }
 
     /// Locates the stores of service commands.
-    #[doc(hidden)]
     pub fn layouts(&self) -> &Layouts {
         &self.store_host.layouts
     }
 
     /// Replaces [`Shard::layouts`] with the server's.
-    #[doc(hidden)]
     pub fn share_layouts(&mut self, layouts: &Layouts) {
         self.store_host.layouts = layouts.clone();
     }
 
     /// Makes the commands of all services fail, because writes may be lost in a failover.
-    #[doc(hidden)]
     pub fn refuse_services(&mut self) {
         self.refuses_services = true;
     }
@@ -36,7 +33,6 @@ impl Shard {
     }
 
     /// The newest format that commands on this shard may log.
-    #[doc(hidden)]
     pub fn feature_level(&self) -> store::FeatureLevel {
         self.stores().level().get()
     }
@@ -84,7 +80,6 @@ impl Shard {
     }
 
     /// Stops the deadlines of a partition's stores until [`Stores::end_suspension`].
-    #[doc(hidden)]
     pub fn suspend_stores(&mut self, partition: PartitionId) {
         self.change_stores(|stores| stores.suspend(|id| partition_of(id) == partition));
     }

@@ -110,7 +110,7 @@ fn compare(shard: &mut Shard, model: &Model, now: u64) {
         let mut seen = BTreeMap::new();
         let mut cursor = Cursor::default();
         loop {
-            cursor = shard.scan(db, cursor, 7, now, &mut |found| {
+            cursor = shard.scan_keys(db, cursor, 7, now, &mut |found| {
                 let record = (
                     found.value.to_vec(),
                     found.deadline.map(|deadline| deadline.0),
@@ -135,7 +135,9 @@ fn compare(shard: &mut Shard, model: &Model, now: u64) {
             let key = shard.key(bytes);
             shard.prefetch_bucket(db, key.slot, key.hash);
             shard.prefetch_record(db, key.slot, key.hash);
-            let found = shard.peek(db, &key, now).expect("the scan just visited it");
+            let found = shard
+                .peek_key(db, &key, now)
+                .expect("the scan just visited it");
             assert_eq!(
                 (
                     found.key,
@@ -216,7 +218,7 @@ proptest! {
                     let bytes = key_bytes(key);
                     let key = shard.key(&bytes);
                     let found = shard
-                        .read(db, &key, now)
+                        .read_key(db, &key, now)
                         .map(|found| (found.value.to_vec(), found.deadline.map(|at| at.0)));
                     prop_assert_eq!(found.as_ref(), model.get(db, &bytes, now));
                 }
@@ -395,7 +397,7 @@ fn repeated_appends_are_amortized() {
     for len in 1..=300_000usize {
         *shard.resize(Db(0), &key, len, START).last_mut().unwrap() = len as u8;
     }
-    let found = shard.peek(Db(0), &key, START).unwrap();
+    let found = shard.peek_key(Db(0), &key, START).unwrap();
     assert!(
         found
             .value
@@ -433,7 +435,7 @@ fn a_slot_can_be_counted_and_listed() {
     assert_eq!(shard.count_in_slot(slot, START), 500);
     assert_eq!(shard.count_in_slot(slot, START + 1), 400);
     let mut keys = BTreeSet::new();
-    shard.visit_slot(slot, START + 1, &mut |found| {
+    shard.scan_slot(slot, START + 1, &mut |found| {
         keys.insert(found.key.to_vec());
         keys.len() < 10
     });
@@ -522,7 +524,7 @@ fn expired_keys_are_reported_once_in_order() {
         shard.put(Db(1), &key, Kind::String, b"v", Expiry::At(Deadline(at)), 1);
     }
     let key = shard.key(b"read");
-    assert!(shard.read(Db(1), &key, 20).is_none());
+    assert!(shard.read_key(Db(1), &key, 20).is_none());
     let key = shard.key(b"replaced");
     shard.put(Db(1), &key, Kind::String, b"w", Expiry::Never, 20);
     let key = shard.key(b"grown");
@@ -603,9 +605,9 @@ fn imported_collections_are_packed_or_large() {
                 shard.changes() > changes,
                 "{kind:?} of {count} after {before}"
             );
-            let found = shard.peek(Db(0), &key, START).unwrap();
+            let found = shard.peek_key(Db(0), &key, START).unwrap();
             assert_eq!(
-                (found.kind, found.deadline),
+                (found.kind().unwrap(), found.deadline),
                 (kind, Some(Deadline(START + 100)))
             );
             if matches!(kind, Kind::Set | Kind::Hash) {
@@ -656,12 +658,12 @@ fn retained_expired_keys_can_be_revived() {
         [&b"renewed"[..], b"changed", b"over"].map(|name| shard.key(name));
     assert_eq!(shard.tick(now, 100), 0);
     assert!(
-        shard.read(Db(0), &over, now).is_none(),
+        shard.read_key(Db(0), &over, now).is_none(),
         "an expired key is hidden"
     );
     assert_eq!((shard.len(Db(0)), shard.next_deadline()), (3, None));
     assert!(shard.revive(Db(0), &renewed, now) && shard.set_deadline(Db(0), &renewed, None, now));
-    assert!(shard.revive(Db(0), &changed, now) && shard.read(Db(0), &changed, now).is_some());
+    assert!(shard.revive(Db(0), &changed, now) && shard.read_key(Db(0), &changed, now).is_some());
     assert!(
         !shard.revive(Db(0), &changed, now),
         "the key is no longer expired"

@@ -6,7 +6,6 @@ use std::hash::Hasher;
 
 /// A finished digest. Those of several shards combine by wrapping addition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Digest {
     /// As given to [`crate::Shard::begin_digest`].
     pub id: u64,

@@ -5,11 +5,8 @@
 //! and digest, or a [`SnapshotItem::Void`] if its scan restarted. The scan emits the records and
 //! the file writer adds the rest.
 
-#[doc(hidden)]
 pub mod digest;
-#[doc(hidden)]
 pub mod incremental;
-#[doc(hidden)]
 pub mod verifier;
 
 pub use crate::collection::stream::StreamRest;

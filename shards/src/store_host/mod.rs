@@ -65,7 +65,6 @@ pub struct ServiceCommand {
 
 impl ServiceCommand {
     /// Whether its store depends on the namespace's [`Layouts`].
-    #[doc(hidden)]
     pub fn depends_on_layout(self) -> bool {
         self.service.locator.is_some()
     }
@@ -86,7 +85,6 @@ impl ServiceCommand {
     }
 
     /// What the request needs when memory is exhausted.
-    #[doc(hidden)]
     pub fn allocation(self, args: Args<'_>) -> Allocation {
         self.command
             .allocation_of(&args.iter_from(1).collect::<Vec<_>>())
@@ -113,7 +111,6 @@ impl ServiceCommand {
     }
 
     /// Whether it holds something while it is blocked, such as a place in a queue.
-    #[doc(hidden)]
     pub fn needs_cancellation(self) -> bool {
         self.command.needs_cancellation()
     }
@@ -130,7 +127,6 @@ impl ServiceCommand {
     }
 
     /// Whether it may do so for this request.
-    #[doc(hidden)]
     pub fn checks_keys(self, args: Args<'_>) -> bool {
         self.command.authorizes(args.iter_from(1))
     }

@@ -40,7 +40,6 @@ use store::FeatureLevel;
 macro_rules! value_types {
     ($d:tt $($(#[$attribute:meta])* $name:ident => $type:ty,)+) => {
         /// Identifies a value type. Unlike [`Kind`], it has the extension types too.
-        #[allow(missing_docs)]
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum Type {
             $($(#[$attribute])* $name,)+

@@ -480,7 +480,6 @@ fn read_part<'a>(bytes: &mut &'a [u8]) -> Option<Part<'a>> {
     })
 }
 
-#[doc(hidden)]
 impl Entry<'_> {
     /// The database of a tick for all partitions that marks an erasure.
     pub const ERASURE_DB: Db = Db(1);

@@ -138,7 +138,6 @@ pub struct FrameSpec {
 
 /// A decoded frame header with a valid checksum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(missing_docs, reason = "the fields of `FrameSpec`, and one more")]
 pub struct FrameHeader {
     pub at: u64,
     pub first_lsn: Lsn,

@@ -78,7 +78,6 @@ pub struct Links {
     pub segments: std::collections::BTreeSet<LinkedSegment>,
 }
 
-#[doc(hidden)]
 impl Manifest {
     /// Like [`Manifest::to_bytes`], in version 5 if there are `links`.
     pub fn to_bytes_with(&self, links: Option<&Links>) -> Vec<u8> {

@@ -28,7 +28,6 @@ pub use frame::{
     frame_header, read_block,
 };
 pub use generation_manifest::GenerationManifest;
-#[doc(hidden)]
 pub use links::{LinkedSegment, Links};
 pub use manifest::{Manifest, Section};
 pub use plan::{FoundPart, Plan, gap, gap_filled, gap_of};
@@ -37,7 +36,6 @@ pub use segment::{
     MANIFEST_NAME, SegmentHeader, SegmentKind, opening_generation, opening_name, segment_name,
     segment_of, snapshot_file_core, snapshot_file_name, snapshot_id, snapshot_name,
 };
-#[doc(hidden)]
 pub use store::{FeatureLevel, SharedLevel};
 
 use std::borrow::Cow;

@@ -15,10 +15,6 @@ use super::{LogError, Lsn, SEGMENT_HEADER_BYTES, SegmentHeader, SegmentKind};
 /// How a WAL ends. `end` is the first missing LSN; `segment` and `at` locate where its frame would
 /// be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(
-    missing_docs,
-    reason = "the fields are described on the enum and its variants"
-)]
 pub enum Tail {
     /// No data follows.
     Clean { end: Lsn, segment: u64, at: u64 },

@@ -138,7 +138,6 @@ impl SegmentHeader {
     }
 
     /// The block of a file that releases below `level` refuse.
-    #[doc(hidden)]
     pub fn to_bytes_at(&self, level: FeatureLevel) -> [u8; SEGMENT_HEADER_BYTES] {
         self.block(level.0.into())
     }
@@ -205,7 +204,6 @@ impl SegmentHeader {
     }
 
     /// Whether the file that starts with `bytes` belongs to an incremental snapshot.
-    #[doc(hidden)]
     pub fn is_incremental(bytes: &[u8]) -> bool {
         version_of(bytes) >= Some(FeatureLevel::V5.0.into())
     }

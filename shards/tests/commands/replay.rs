@@ -41,18 +41,18 @@ fn rewrites_are_recorded_only_when_enabled() {
     };
     send(&mut logged);
     assert!(
-        logged.shard.retold().is_some(),
+        logged.shard.propagation().is_some(),
         "rewrites are recorded by default"
     );
-    logged.shard.heed_retold(false);
+    logged.shard.record_propagation(false);
     send(&mut logged);
     assert!(
-        logged.shard.retold().is_none(),
+        logged.shard.propagation().is_none(),
         "the previous command's rewrite must not remain"
     );
-    logged.shard.heed_retold(true);
+    logged.shard.record_propagation(true);
     send(&mut logged);
-    assert!(logged.shard.retold().is_some());
+    assert!(logged.shard.propagation().is_some());
 }
 
 /// A minimal model of a worker that runs commands and writes them to its WAL.
@@ -154,7 +154,7 @@ impl Logged {
                 "{} failed after changing data",
                 command.full_name
             );
-            match self.shard.retold() {
+            match self.shard.propagation() {
                 None => {
                     encode_command(partition, db, self.now, START, args, &mut self.payload);
                     self.count += 1;
@@ -585,11 +585,9 @@ fn evictions_are_reported_once_when_enabled() {
         victims.sort();
         victims.dedup();
         assert_eq!(victims.len(), len);
-        assert!(
-            victims.iter().all(
-                |(db, key)| *db == Db(1) && shard.peek(Db(1), &shard.key(key), START).is_none()
-            )
-        );
+        assert!(victims.iter().all(
+            |(db, key)| *db == Db(1) && shard.peek_key(Db(1), &shard.key(key), START).is_none()
+        ));
         shard.drain_victims(&mut |_, _| panic!("an eviction was reported twice"));
     }
 }

@@ -289,7 +289,7 @@ impl Scan {
             shard.snapshot_begin(partition(), now);
             let mut count = 0;
             for db in 0..DBS {
-                shard.scan(
+                shard.scan_keys(
                     Db(db),
                     shards::shard::Cursor::default(),
                     1000,

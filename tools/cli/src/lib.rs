@@ -24,11 +24,9 @@ mod info;
 pub mod job;
 mod link;
 pub mod machine;
-#[doc(hidden)]
 pub mod region;
 mod reply;
 mod request;
-#[doc(hidden)]
 pub mod sql;
 pub mod status;
 pub mod top;

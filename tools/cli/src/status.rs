@@ -124,7 +124,6 @@ pub fn run(options: StatusOptions) -> ExitCode {
 }
 
 /// The problems that `status` reports for this reply to `INFO`, each with its fix.
-#[doc(hidden)]
 pub fn check_health(info: &str) -> Vec<(String, String)> {
     problems(&Info::parse(info))
         .into_iter()

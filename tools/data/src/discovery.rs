@@ -31,9 +31,7 @@ impl PeerBuckets {
             .sources
             .into_iter()
             .filter_map(|source| match source {
-                PeerSource::Address(url) if url.contains("://") && !url.starts_with("unix:") => {
-                    Some(url)
-                }
+                PeerSource::Url(url) => Some(url),
                 _ => None,
             });
         urls.map(|url| Ok((url.clone(), bucket::PeerBucket::open(&url, own.clone())?)))

@@ -2,10 +2,6 @@
 //!
 //! [`import`] and [`export`] are ordinary clients of a running server. [`backup`] and [`integrity`]
 //! work on files.
-//!
-//! This crate is internal and unstable.
-
-#![doc(hidden)]
 
 // Replaces the print macros with versions that tolerate a closed pipe.
 #[macro_use]

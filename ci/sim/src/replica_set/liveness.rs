@@ -3,8 +3,6 @@
 //!
 //! Each run ends like any other: the node is cured, all members must converge, and the history must
 //! be linearizable.
-//!
-//! This module is unstable.
 
 use super::clients::OPAQUE_DB;
 use super::process::{Pause, SUPERVISION_STALL_NS};

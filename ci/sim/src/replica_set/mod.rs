@@ -4,16 +4,12 @@
 //! A seed injects faults under a client workload, then ends them. The replica set must recover with
 //! all its members and equal digests, and the clients' history must be linearizable.
 
-#[doc(hidden)]
 pub mod asynchronous;
 mod clients;
 mod differences;
 mod faults;
-#[doc(hidden)]
 pub mod fills;
-#[doc(hidden)]
 pub mod linearizability;
-#[doc(hidden)]
 pub mod liveness;
 mod network;
 mod platform;
@@ -140,7 +136,6 @@ pub fn run(
 
 /// Runs one seed that compares the members' digests repeatedly, under heavy load and with cores
 /// that are often preempted.
-#[doc(hidden)]
 pub fn run_verifications(seed: u64, report: &mut Report) -> Result<(), String> {
     run_world(seed, None, report, |world| {
         world.preempt_one_in = 3;

@@ -67,7 +67,7 @@ fn every_injected_fault_is_detected() {
                 panic!("{}", finding.why);
             }
         };
-        let seed = fault_injection::with(Some(bug), || {
+        let seed = fault_injection::with_bug(bug, || {
             detecting_seed(bug, symptom, first_seed..first_seed + SEEDS, run)
         });
         // Without the fault, the same seed passes.
@@ -80,9 +80,7 @@ fn every_injected_fault_is_detected() {
 fn clock_drift_finds_unmerged_clocks() {
     let runs: Vec<_> = (1..=12)
         .map(|seed| {
-            fault_injection::with(Some(Bug::ClocksNotMerged), || {
-                simulation::drift::compare(seed)
-            })
+            fault_injection::with_bug(Bug::ClocksNotMerged, || simulation::drift::compare(seed))
         })
         .collect();
     assert!(runs.iter().any(|run| run.live != run.replayed), "{runs:?}");

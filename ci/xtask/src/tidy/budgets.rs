@@ -111,9 +111,7 @@ fn nonstandard_lines(files: &[File]) -> usize {
             .split(|char: char| !char.is_alphabetic())
             .any(|word| words.contains(word))
     };
-    let sources = files
-        .iter()
-        .filter(|file| file.is_rust());
+    let sources = files.iter().filter(|file| file.is_rust());
     sources
         .flat_map(|file| prose(&file.text))
         .filter(is_nonstandard)

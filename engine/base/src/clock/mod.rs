@@ -2,7 +2,6 @@
 
 pub mod boot;
 pub mod entry;
-#[doc(hidden)]
 pub mod stopwatch;
 pub mod timestamp;
 

@@ -102,7 +102,6 @@ impl<M: Message> MessageBatch<M> {
     }
 
     /// Whether the batch is full and should be sent.
-    #[doc(hidden)]
     pub fn is_full(&self) -> bool {
         self.weight_bytes() >= BATCH_BYTES_TARGET || self.messages.len() >= BATCH_MESSAGES_TARGET
     }
@@ -129,14 +128,12 @@ impl<M: Message> MessageBatch<M> {
     }
 
     /// Appends a self-contained message.
-    #[doc(hidden)]
     pub fn put_message(&mut self, message: M) {
         self.messages.push(message);
     }
 
     /// Appends a message that references `bytes` of external data.
     #[inline]
-    #[doc(hidden)]
     pub fn put_external(&mut self, message: M, bytes: usize) {
         self.count_external(bytes);
         self.messages.push(message);
@@ -166,7 +163,6 @@ impl<M: Message> MessageBatch<M> {
     }
 
     /// Appends the reply that `write` produces.
-    #[doc(hidden)]
     pub fn put_reply(&mut self, handle: ReplyHandle, write: impl FnOnce(&mut Vec<u8>)) {
         let from = self.bytes.len() as u32;
         write(&mut self.bytes);
@@ -199,14 +195,12 @@ impl<M: Message> MessageBatch<M> {
     }
 
     /// Offers a socket for the reply to the first request.
-    #[doc(hidden)]
     #[inline]
     pub fn offer_socket(&mut self, offer: Arc<SocketOffer>) {
         self.extras.get_or_insert_default().socket = Some(offer);
     }
 
     /// Takes what [`MessageBatch::offer_socket`] has added.
-    #[doc(hidden)]
     #[inline]
     pub fn take_socket(&mut self) -> Option<Arc<SocketOffer>> {
         self.extras.as_mut()?.socket.take()
@@ -244,7 +238,6 @@ impl<M: Message> MessageBatch<M> {
 
     /// Takes the messages. [`MessageBatch::args`] and [`MessageBatch::bytes`] remain valid for
     /// them.
-    #[doc(hidden)]
     pub fn take_messages(&mut self) -> Vec<M> {
         std::mem::take(&mut self.messages)
     }

@@ -19,7 +19,6 @@ const ANSWERED: u8 = 1;
 const WITHDRAWN: u8 = 2;
 
 /// The socket for one reply, shared by the two cores.
-#[doc(hidden)]
 pub struct SocketOffer {
     pub handle: ReplyHandle,
     socket: SharedSocket,

@@ -44,7 +44,6 @@ pub enum Channel {
     Answer,
 }
 
-#[doc(hidden)]
 impl Channel {
     /// Follows the request order. The receiver takes a batch only while it can respond.
     pub const REQUESTS: Channel = Channel::Ask;

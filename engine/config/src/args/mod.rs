@@ -12,10 +12,8 @@ pub use super::ConfigError;
 pub(super) use apply::{known_names, settings_from};
 pub use command_line::{LoadedConfig, ServerArgs};
 pub use fixed::{FIXED, Fixed};
-#[doc(hidden)]
 pub use redis_data::redis_data_to_load;
 pub use sources::{ConfigSources, Source};
-#[doc(hidden)]
 pub use warnings::memory_warning;
 
 use crate::archive::{ArchiveConfig, ArchiveOptions};

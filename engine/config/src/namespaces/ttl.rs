@@ -8,7 +8,6 @@ use shards::Deadline;
 
 /// A key's state before a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Before {
     /// The key did not exist.
     Absent,

@@ -1,7 +1,6 @@
 //! The `redis.conf` format: one directive per line, with arguments quoted as in an inline command.
 
 pub mod directives;
-#[doc(hidden)]
 pub mod portability;
 pub(super) mod rewrite;
 #[cfg(test)]

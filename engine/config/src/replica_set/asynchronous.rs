@@ -22,17 +22,14 @@ const NEED_SYNC: [(&str, &str); 4] = [
 
 impl Settings {
     /// Whether this server is a member of a group with `--replication async`.
-    #[doc(hidden)]
     pub fn is_async_group(&self) -> bool {
         self.peer_option("replication") == ASYNC_MODE
     }
 
-    #[doc(hidden)]
     pub fn is_witness(&self) -> bool {
         self.peer_option("witness") == "yes"
     }
 
-    #[doc(hidden)]
     pub fn stream_settings(&self, placement: SlotMap) -> StreamSettings {
         let mut lag_bytes_max = self.peer_number("peer-catch-up-bytes");
         if !self.fixed.contains_key("peer-catch-up-bytes") && self.memory_bytes_max > 0 {

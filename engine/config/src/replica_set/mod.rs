@@ -150,7 +150,6 @@ impl Settings {
     }
 
     /// `peer-sync-rate`, in bytes per second.
-    #[doc(hidden)]
     pub fn sync_rate(&self) -> Option<NonZeroU64> {
         NonZeroU64::new(self.peer_number("peer-sync-rate"))
     }
@@ -159,7 +158,6 @@ impl Settings {
     ///
     /// # Errors
     /// If the secondary file exists and is invalid.
-    #[doc(hidden)]
     pub fn peer_secrets(&self, secret: &[u8]) -> Result<Arc<dyn PeerSecrets>, ConfigError> {
         let primary = self.peer_option("peer-secret-file").into();
         let secondary = self.peer_path("peer-secondary-secret-file");
@@ -363,7 +361,7 @@ fn discovery(settings: &Settings) -> Result<Discovery, ConfigError> {
                 true => Err(conflict(format!(
                     "--peers {text} requires --peers-expected"
                 ))),
-                false => Ok(PeerSource::Address(text.to_owned())),
+                false => Ok(PeerSource::Url(text.to_owned())),
             }
         }
         Some(("unix", path)) if path.parse::<u16>().is_err() => replication::check_address(text)

@@ -110,7 +110,6 @@ pub fn followed(status: &Status) -> Option<&Member> {
 }
 
 /// The members that are listed for clients. A witness serves nothing.
-#[doc(hidden)]
 pub fn data_members(members: &[Member]) -> impl Iterator<Item = &Member> {
     members.iter().filter(|member| !member.info.is_witness())
 }

@@ -202,7 +202,6 @@ impl FromStr for LoadRedisData {
 
 impl Settings {
     /// Changes some of the [`ExtendedSettings`].
-    #[doc(hidden)]
     pub fn change_extended<R>(&mut self, change: impl FnOnce(&mut ExtendedSettings) -> R) -> R {
         let mut extended = self.extended();
         let result = change(&mut extended);

@@ -689,7 +689,6 @@ impl Settings {
     }
 
     /// The `durability` setting. Defaults to `batch` with a data directory.
-    #[doc(hidden)]
     pub fn configured_durability(&self) -> DurabilityPolicy {
         let default = || {
             DurabilityPolicy::of(if self.dir.is_some() && !self.is_async_group() {
@@ -702,7 +701,6 @@ impl Settings {
     }
 
     /// The effective durability policy, including namespace overrides.
-    #[doc(hidden)]
     pub fn durability_policy(&self) -> DurabilityPolicy {
         let mut policy = self.configured_durability();
         for namespace in self.namespaces.iter() {
@@ -719,7 +717,6 @@ impl Settings {
 
     /// The policy of the WAL buffers. In an asynchronous group they log everything for the
     /// followers, although nothing is durable.
-    #[doc(hidden)]
     pub fn logging_policy(&self) -> DurabilityPolicy {
         if self.is_async_group() {
             DurabilityPolicy::of(Level::None).replicated()
@@ -730,7 +727,6 @@ impl Settings {
 
     /// Resolves a database number or name. ACL checks and commands share this function so that they
     /// cannot disagree.
-    #[doc(hidden)]
     pub fn resolve_db(&self, word: &[u8]) -> Option<Db> {
         self.namespaces.find(word, self.db_count)
     }

@@ -2,7 +2,7 @@
 //! snapshot's sections, while commands continue.
 
 use crate::commit::CommitLog;
-use crate::scan_lock::ScanUser;
+use crate::scan_lock::Scanner;
 use crate::server::ShardState;
 use crate::wal::replicated::ReplicatedLog;
 use replication::SectionRequest;
@@ -119,9 +119,9 @@ impl SectionScanner {
         let is_arriving = importing.any(|other| other == partition);
         drop(importing);
         if is_arriving {
-            state.scan_lock.leave_as(ScanUser::Follower);
+            state.scan_lock.leave(Scanner::Follower);
         }
-        if is_arriving || !state.scan_lock.enter_as(ScanUser::Follower) {
+        if is_arriving || !state.scan_lock.enter(Scanner::Follower) {
             self.pending = Pending::Others;
             return;
         }
@@ -157,12 +157,12 @@ impl SectionScanner {
                 Step::More if state.shard.snapshot_awaits_disk() => self.pending = Pending::Others,
                 Step::More => {}
                 Step::Done { count, digest } => {
-                    state.scan_lock.leave_as(ScanUser::Follower);
+                    state.scan_lock.leave(Scanner::Follower);
                     section.stage = Stage::Stores { count, digest };
                 }
                 // A database was flushed or swapped. The next start replaces what has been sent.
                 Step::Restart => {
-                    state.scan_lock.leave_as(ScanUser::Follower);
+                    state.scan_lock.leave(Scanner::Follower);
                     self.section = None;
                     return items.clear();
                 }
@@ -204,6 +204,6 @@ impl SectionScanner {
         {
             state.shard.snapshot_abort();
         }
-        state.scan_lock.leave_as(ScanUser::Follower);
+        state.scan_lock.leave(Scanner::Follower);
     }
 }

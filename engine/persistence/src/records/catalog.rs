@@ -120,7 +120,6 @@ impl Catalog {
     }
 
     /// The aliases of an index, in order.
-    #[doc(hidden)]
     pub fn aliases_of<'a>(&'a self, db: Db, index: &'a str) -> impl Iterator<Item = &'a [u8]> {
         let aliases = self.aliases.iter();
         aliases
@@ -194,12 +193,10 @@ impl Catalog {
     }
 
     /// The mirrors whose connectors should be running.
-    #[doc(hidden)]
     pub fn mirrors(&self) -> impl Iterator<Item = (Db, &str)> {
         self.mirrors.iter().map(|(db, name)| (*db, name.as_str()))
     }
 
-    #[doc(hidden)]
     pub fn add_mirror(&mut self, db: Db, name: &str) -> Result<(), String> {
         let others = self
             .mirrors()
@@ -212,7 +209,6 @@ impl Catalog {
     }
 
     /// Returns whether it existed.
-    #[doc(hidden)]
     pub fn remove_mirror(&mut self, db: Db, name: &str) -> bool {
         self.mirrors.remove(&(db, name.into()))
     }
@@ -257,7 +253,6 @@ impl Catalog {
     }
 
     /// Those of the [`Catalog::records`] that hold indexes, aliases, synonyms and dictionaries.
-    #[doc(hidden)]
     pub fn search_records(&self) -> impl Iterator<Item = (Vec<u8>, Vec<u8>)> {
         let record = |prefix: &[u8], (db, name): &(Db, Vec<u8>), value: &[u8]| {
             (
@@ -281,7 +276,6 @@ impl Catalog {
     }
 
     /// Replaces the [`Catalog::search_records`]. Changes nothing if one is invalid.
-    #[doc(hidden)]
     pub fn set_search_records(&mut self, mut records: Records) -> Result<(), SystemRecordError> {
         records.retain(|name, _| name.starts_with(RECORD_PREFIX));
         records

@@ -31,7 +31,6 @@ pub mod cluster_map;
 pub mod fork;
 pub mod level;
 pub mod merge;
-#[doc(hidden)]
 pub mod read_through;
 
 use auth::Users;

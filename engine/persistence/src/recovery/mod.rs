@@ -31,10 +31,9 @@ mod system_records;
 
 pub use coordination::RecoveryState;
 pub use dry_run::{dry_run, dry_run_member};
-pub use report::{FAILED_ENTRY_ADVICE, ReplayReport, repair_marker};
+pub use report::{ReplayReport, repair_marker};
 
 pub(crate) use chunks::Chunks;
-pub(crate) use error::UNLOGGED_ADVICE;
 pub use error::{Damage, DamageKind, Loss, RecoveryError};
 pub(crate) use inventory::delete_snapshot;
 pub use log_scan::cut_text;
@@ -46,7 +45,7 @@ use crate::server::{Context, Server, ShardState};
 use crate::snapshot::Snapshotter;
 use crate::task::{Outcome, Rest, Task, TaskContext};
 use crate::wal::FileOwner;
-use base::fault_injection::{Bug, CrossCoreBug, cross_core_bug, is_injected};
+use base::fault_injection::{Bug, is_injected};
 use base::slot_map::{CoreId, SlotMap};
 use config::args::human_bytes;
 use config::keyring::Keyring;
@@ -333,7 +332,7 @@ impl Start {
         reader: &Reader,
         inventory: &Inventory,
     ) -> Result<(), RecoveryError> {
-        if cross_core_bug(CrossCoreBug::JournalNotWrittenBack) {
+        if is_injected(Bug::JournalNotWrittenBack) {
             return Ok(());
         }
         let share = reader

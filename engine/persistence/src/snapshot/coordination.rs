@@ -214,7 +214,6 @@ impl Snapshots {
 
     /// Cancels a save in progress, for `BGSAVE CANCEL`. Returns whether there was one. A WAL
     /// rewrite goes on.
-    #[doc(hidden)]
     pub fn withdraw(&self) -> bool {
         let mut coordination = self.coordination();
         let current = coordination.current.as_mut();

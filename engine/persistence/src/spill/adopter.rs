@@ -12,9 +12,9 @@ use super::linker::is_intact;
 use super::segment::{Segment, SegmentFile, file_name, stored_bytes};
 use super::{SpillLog, SpillSpace};
 use crate::data_dir::DataDir;
-use crate::recovery::{RecoveryError, RecoveryState, UNLOGGED_ADVICE};
+use crate::recovery::{DamageKind, RecoveryError, RecoveryState};
 use crate::task::{Open, TaskContext};
-use base::fault_injection::{SpillBug, spill_bug};
+use base::fault_injection::{Bug, is_injected};
 use netio::{FileDone, FileFailure};
 use shards::Shard;
 use shards::cold::{Location, SpillId, SpillOptions};
@@ -112,7 +112,7 @@ impl Adopter {
         let expected = u64::from(item.file.bytes);
         // A file is preallocated, so it may be longer than its contents.
         let has_valid_size = (expected.max(1)..=FILE_BYTES_MAX).contains(&bytes);
-        if !has_valid_size && !spill_bug(SpillBug::TruncatedSegmentAdopted) {
+        if !has_valid_size && !is_injected(Bug::TruncatedSegmentAdopted) {
             let why = format!("it has {bytes} bytes instead of {expected}");
             return Err(self.damage(&path, bytes.min(expected), &why));
         }
@@ -157,13 +157,13 @@ impl Adopter {
     /// The error for an unusable segment.
     pub(crate) fn damage(&self, path: &Path, at: u64, why: &str) -> RecoveryError {
         let is_only_copy =
-            self.links.has_unlogged_data && !spill_bug(SpillBug::FallbackLosesUnloggedData);
-        let why = if is_only_copy {
-            format!("{why}; {UNLOGGED_ADVICE}")
+            self.links.has_unlogged_data && !is_injected(Bug::FallbackLosesUnloggedData);
+        let kind = if is_only_copy {
+            DamageKind::UnloggedData
         } else {
-            why.to_owned()
+            DamageKind::Other
         };
-        RecoveryError::damaged(self.directory.root(), path.to_owned(), at, why)
+        RecoveryError::damaged(self.directory.root(), path.to_owned(), at, why).with_kind(kind)
     }
 
     /// Gives a segment a number and a name in the log.

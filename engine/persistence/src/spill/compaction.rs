@@ -11,7 +11,7 @@
 
 use super::segment::{Segment, stored_bytes};
 use super::state::State;
-use base::fault_injection::{SpillBug, spill_bug};
+use base::fault_injection::{Bug, is_injected};
 use netio::Aligned;
 use shards::cold::{Location, SpillId};
 use std::cmp::Reverse;
@@ -163,7 +163,7 @@ impl Compaction {
                 len,
             };
             let is_live = state.slots.get(id).is_some_and(|location| {
-                location == queued || spill_bug(SpillBug::CompactionRevivesEntry)
+                location == queued || is_injected(Bug::CompactionRevivesEntry)
             });
             // A damaged entry is never read again, since a scan may have omitted its key already.
             if is_live && !state.damaged.contains(&id) {

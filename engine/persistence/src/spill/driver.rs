@@ -23,7 +23,7 @@ use super::segment::SegmentFile;
 use super::state::State;
 use crate::task::Outcome;
 use crate::wal::FileOwner;
-use base::fault_injection::{SpillBug, spill_bug};
+use base::fault_injection::{Bug, is_injected};
 use base::slot_map::CoreId;
 use netio::{Aligned, FileDone, FileRequest, Kernel, MonotonicNs};
 use shards::cold::Location;
@@ -339,7 +339,7 @@ impl Io {
             "a block has one write at a time"
         );
         if let Err(failure) = outcome
-            && !spill_bug(SpillBug::FailedWriteForgotten)
+            && !is_injected(Bug::FailedWriteForgotten)
         {
             state.blocks[index].stage = Stage::Closed;
             self.write_retry = Some(MonotonicNs(now.0 + RETRY_NS));

@@ -13,7 +13,7 @@ use super::SpillLog;
 use super::segment::{SegmentFile, stored_bytes};
 use crate::recovery::Chunks;
 use crate::task::TaskContext;
-use base::fault_injection::{SpillBug, spill_bug};
+use base::fault_injection::{Bug, is_injected};
 use netio::{FileFailure, FileRequest};
 use shards::snapshot::SnapshotItem;
 use shards::snapshot::incremental::{Item, SegmentItem};
@@ -93,9 +93,7 @@ impl Linker {
             .finished_segments()
             .filter(|(_, segment)| segment.live_bytes > 0 && state.may_share(segment))
             .map(|(number, _)| number);
-        let unfinished = state
-            .active
-            .filter(|_| spill_bug(SpillBug::OpenSegmentLinked));
+        let unfinished = state.active.filter(|_| is_injected(Bug::OpenSegmentLinked));
         for number in eligible.chain(unfinished) {
             if self.tried.insert(number) {
                 self.queue.push(number);
@@ -120,8 +118,7 @@ impl Linker {
         self.create_link(&source, &path).await?;
         // From here on, `finish` removes the link unless an item uses it.
         self.linked.insert(number, file);
-        let is_trusted =
-            (is_durable && !self.verifies_all) || spill_bug(SpillBug::OpenSegmentLinked);
+        let is_trusted = (is_durable && !self.verifies_all) || is_injected(Bug::OpenSegmentLinked);
         let is_sound = is_trusted
             || match self.make_durable(&path, file).await {
                 Ok(is_intact) => is_intact,
@@ -145,7 +142,7 @@ impl Linker {
             return None;
         }
         assert!(
-            segment.as_linked() == file || spill_bug(SpillBug::OpenSegmentLinked),
+            segment.as_linked() == file || is_injected(Bug::OpenSegmentLinked),
             "a linked segment never changes"
         );
         segment.is_durable = true;
@@ -174,16 +171,16 @@ impl Linker {
         if !is_expected && !std::mem::replace(&mut self.has_warned, true) {
             tracing::warn!("the snapshot copies cold data: {failure}");
         }
-        spill_bug(SpillBug::LinkFailureIgnored).then_some(())
+        is_injected(Bug::LinkFailureIgnored).then_some(())
     }
 
     /// Returns whether the file has the expected contents.
     async fn make_durable(&self, path: &Path, file: LinkedSegment) -> Result<bool, FileFailure> {
-        if !spill_bug(SpillBug::SegmentNotSynced) {
+        if !is_injected(Bug::SegmentNotSynced) {
             let open = self.task.open(path, true).await?;
             self.task.ask(FileRequest::Sync { file: open.file }).await?;
         }
-        Ok(spill_bug(SpillBug::SegmentNotVerified) || is_intact(&self.task, path, file).await?)
+        Ok(is_injected(Bug::SegmentNotVerified) || is_intact(&self.task, path, file).await?)
     }
 
     /// Counts the next item of the finished file.

@@ -7,7 +7,7 @@ use super::blocks::Purpose;
 use super::segment::Segment;
 use super::state::State;
 use super::{SpillSpace, SpillStats};
-use base::fault_injection::{SpillBug, spill_bug};
+use base::fault_injection::{Bug, is_injected};
 use shards::Shard;
 use shards::cold::{Location, Reader, Spill, SpillId};
 use std::any::Any;
@@ -167,7 +167,7 @@ impl Spill for SpillLog {
     fn release(&self, id: SpillId) {
         let mut state = self.lock_for_work();
         // The ID may be reused at once, and its next owner must not get this value.
-        if !spill_bug(SpillBug::ReadOutlivesEntry) {
+        if !is_injected(Bug::ReadOutlivesEntry) {
             state.reads.take(id);
         }
         state.damaged.remove(&id);

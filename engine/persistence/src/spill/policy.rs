@@ -21,7 +21,7 @@ use crate::spill::accounts::{Account, Accounts};
 use crate::spill::damage::DamageHandler;
 use crate::spill::{DamageResponse, SharedSpill, SpillDriver, SpillLog};
 use crate::task::Outcome;
-use base::fault_injection::{SpillBug, spill_bug};
+use base::fault_injection::{Bug, is_injected};
 use base::slot_map::CoreId;
 use config::settings::Settings;
 use netio::{Kernel, MonotonicNs, Now};
@@ -371,7 +371,7 @@ impl Spiller {
         };
         // If no core can spill now, a write would wait for nothing. It must evict or fail instead.
         let may_wait =
-            self.accounts.spillers().next().is_some() && !spill_bug(SpillBug::WritesOutrunSpilling);
+            self.accounts.spillers().next().is_some() && !is_injected(Bug::WritesOutrunSpilling);
         let wait_above_bytes = if cx.delays_writes {
             0
         } else if may_wait {

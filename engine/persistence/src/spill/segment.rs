@@ -4,7 +4,7 @@
 //! AES-256-GCM, with a random key per segment that only snapshots store. The nonce is the entry's
 //! offset, so the tag also detects a damaged, misplaced or missing write.
 
-use base::fault_injection::{SpillBug, spill_bug};
+use base::fault_injection::{Bug, is_injected};
 use netio::{Aligned, BlockingFile, FileId, FileRequest};
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, MAX_TAG_LEN, NONCE_LEN, Nonce, UnboundKey};
 use shards::cold::{Location, SpillId};
@@ -172,7 +172,7 @@ impl SegmentFile {
         let opened = self
             .cipher
             .open_in_place(nonce_of(location.offset), Aad::empty(), &mut value);
-        if opened.is_err() && !spill_bug(SpillBug::DamageIgnored) {
+        if opened.is_err() && !is_injected(Bug::DamageIgnored) {
             return Err(self.damage(location.offset, "checksum mismatch"));
         }
         value.truncate(location.len as usize);

@@ -5,7 +5,7 @@ use super::reads::Reads;
 use super::segment::{Segment, SegmentFile, stored_bytes};
 use super::slots::Slots;
 use super::{SpillSpace, SpillStats};
-use base::fault_injection::{SpillBug, spill_bug};
+use base::fault_injection::{Bug, is_injected};
 use shards::cold::{Location, SpillId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -99,7 +99,7 @@ impl State {
 
     fn is_finished(&self, number: u32, segment: &Segment) -> bool {
         // Until its snapshot is loaded, a segment looks emptier than it is.
-        if segment.is_loading && !spill_bug(SpillBug::LoadingSegmentFreed) {
+        if segment.is_loading && !is_injected(Bug::LoadingSegmentFreed) {
             return false;
         }
         let takes_appends = self.active == Some(number) || self.spare == Some(number);
@@ -110,7 +110,7 @@ impl State {
     /// is pending, any segment may hold its data.
     pub(super) fn may_share(&self, segment: &Segment) -> bool {
         let may_hold_erased_data = segment.must_compact || self.is_erasing;
-        !may_hold_erased_data || spill_bug(SpillBug::ErasedSegmentLinked)
+        !may_hold_erased_data || is_injected(Bug::ErasedSegmentLinked)
     }
 
     /// Whether live entries have all the space or all the IDs that they may take.

@@ -21,7 +21,7 @@
 //! would split the later write. The barrier for {1, 2, 3} commits both.
 
 use crate::wal::buffer::PartTag;
-use base::fault_injection::{CrossCoreBug, cross_core_bug};
+use base::fault_injection::{Bug, is_injected};
 use base::mesh::core_set::CoreSet;
 use base::slot_map::{CoreId, SlotMap};
 use config::durability::Level;
@@ -197,8 +197,8 @@ impl BarrierProgress {
         debug_assert!(running.unplaced.contains(core));
         running.unplaced.remove(core);
         running.covered.merge(covered);
-        let has_all_peers = running.cores.includes(running.covered.peers)
-            || cross_core_bug(CrossCoreBug::BarrierNeverWidened);
+        let has_all_peers =
+            running.cores.includes(running.covered.peers) || is_injected(Bug::BarrierNeverWidened);
         let scope = BarrierScope {
             number: state.last_started,
             core_count: running.cores.count(),

@@ -37,7 +37,6 @@ pub struct WalScanner {
 }
 
 /// The result of a scan.
-#[non_exhaustive]
 pub struct WalEnd {
     /// How the WAL ends.
     pub tail: Result<Tail, LogError>,

@@ -113,7 +113,7 @@ pub(crate) fn run(options: DemoOptions) -> ExitCode {
         Err(failure) => return complain(EXIT_FAILED, &failure),
     };
     if let Err(error) =
-        engine::memory::capacity_forecast::watch(server.shared.clone(), &server.settings)
+        engine::memory::capacity_forecast::start(server.shared.clone(), &server.settings)
     {
         tracing::warn!(%error, "cannot start the capacity forecast thread");
     }

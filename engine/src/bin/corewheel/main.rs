@@ -348,7 +348,7 @@ fn serve(
         .get_or_init(|| baseline)
         .changes_in(&server.settings);
     import_expiry::watch(&server);
-    if let Err(error) = capacity_forecast::watch(server.shared.clone(), &server.settings) {
+    if let Err(error) = capacity_forecast::start(server.shared.clone(), &server.settings) {
         tracing::warn!(%error, "cannot start the capacity forecast thread");
     }
     if let Err(error) = certificates::watch(server.shared.clone(), server.settings.clone()) {
@@ -389,7 +389,7 @@ fn serve(
     cluster_backups::enable(&shared, &server.settings);
     daemon.started();
     if let (Some(_), Some(socket)) = (shared.replica_set.handle(), &server.settings.door)
-        && let Err(error) = engine::cluster::forward::start(&shared, socket)
+        && let Err(error) = engine::cluster::forward::start(shared.clone(), socket)
     {
         tracing::warn!(
             %error,

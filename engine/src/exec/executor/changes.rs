@@ -123,7 +123,6 @@ impl Executor {
 
     /// Logs evictions, and propagates evictions and expirations to replicas.
     #[inline]
-    #[doc(hidden)]
     pub fn report_removals(&mut self, now: u64) {
         if self.shard.has_removals() {
             self.propagate_removals(now, true);

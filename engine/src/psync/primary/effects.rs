@@ -273,7 +273,6 @@ impl Effects {
             _ if !self.may_emit() => {}
             Effect::Rewritten => self.record_rewritten(shard, change),
             Effect::Keys => self.record_in_form(shard, change),
-            other => unreachable!("the stream has no form for {other:?}"),
         }
     }
 

@@ -13,13 +13,10 @@ mod full_sync;
 mod history;
 mod message;
 
-#[doc(hidden)]
-pub use crate::compat::in_psync_primary::{Piece, PsyncMessage};
 pub(crate) use connection::{Connections, Handshake, Socket};
 pub(crate) use context::{Action, Context, Queues};
 pub(crate) use coordinator::FailoverOptions;
 pub use coordinator::{PrimaryStatus, ReplicaStatus, Stage, SyncCounts};
-pub(crate) use effects::Piece as CurrentPiece;
 pub use effects::{Chunk, Effects};
 pub(crate) use message::Message;
 

@@ -19,7 +19,6 @@ pub(crate) mod state;
 pub(crate) use exchange::{FailoverState, LinkUpdate};
 pub(crate) use link::start;
 pub(crate) use offset::StreamPosition;
-#[doc(hidden)]
 pub use persistence::replica_state::{SavedState, StateFile};
 
 use config::settings::{Origin, Secret, Settings};

@@ -38,7 +38,7 @@
 use crate::mesh::channels::Channel;
 use crate::mesh::message::CoreMessage;
 use crate::runtime::core::Core;
-use crate::runtime::fatal::ColdDataError;
+use crate::runtime::fatal::FatalError;
 use crate::runtime::features::memory::Reclaim;
 use netio::{FileDone, FileFailure, Kernel};
 use persistence::spill::DamageResponse;
@@ -132,11 +132,11 @@ impl<K: Kernel> Core<K> {
 
     /// Evicts the keys whose cold value is unreadable, or fails if this server must not.
     #[inline(never)]
-    pub(crate) fn handle_cold_damage(&mut self) -> Result<(), ColdDataError> {
+    pub(crate) fn handle_cold_damage(&mut self) -> Result<(), FatalError> {
         let response = self.damage_response();
         // The WAL exists once replay is over and the policies of the namespaces are in force.
         if self.wal.exists() && self.has_lost_protected_keys() {
-            return Err(ColdDataError(LOST_PROTECTED_KEYS.to_owned()));
+            return Err(FatalError::ColdData(LOST_PROTECTED_KEYS.to_owned()));
         }
         let Some(spiller) = &mut self.spiller else {
             return Ok(());
@@ -145,7 +145,7 @@ impl<K: Kernel> Core<K> {
         let shard = has_shard.then_some(&mut self.executor.shard);
         spiller
             .handle_damage(shard, response, self.now)
-            .map_err(ColdDataError)?;
+            .map_err(FatalError::ColdData)?;
         if has_shard && response == DamageResponse::Evict {
             self.executor.report_removals(self.now.wall.0);
             self.run_key_hooks();

@@ -124,14 +124,12 @@ impl SharedState {
 
     /// Puts the fork and the counter floor of this node's directory in force. They are logged when
     /// it leads.
-    #[doc(hidden)]
     pub fn adopt_timeline(&self, timeline: Timeline) {
         self.catalog.set_local_fork(timeline.forked_ms);
         self.counter_floor.fetch_max(timeline.counter_floor, SeqCst);
     }
 
     /// On a member, blocks until it has taken another fork time from its leader, and returns that.
-    #[doc(hidden)]
     pub fn wait_for_inherited_fork(&self) -> u64 {
         self.replica_set.wait_for_inherited_fork(&self.catalog)
     }
@@ -148,7 +146,6 @@ impl SharedState {
     }
 
     /// The running namespaces with the edits of the configuration `loaded`.
-    #[doc(hidden)]
     pub fn reloaded_namespaces(
         &self,
         running: &Settings,

@@ -6,14 +6,12 @@
 //! If a script accesses an undeclared key on a shard that it does not have, it is rolled back
 //! ([`undo`]) and rerun with more shards. Long scripts yield to the event loop ([`progress`]).
 
-#[doc(hidden)]
 pub mod outcome;
 mod progress;
 mod routing;
 pub(crate) mod session;
 mod undo;
 
-pub use crate::compat::outcome::Outcome;
 pub(crate) use progress::{ABORTED_BY_SHUTDOWN, Pause, Progress, Suspended, Yielded};
 pub(crate) use undo::{Undo, counters};
 

@@ -6,7 +6,7 @@
 
 use crate::exec::executor::{Executor, error_prefix};
 use crate::txn::shard_transfer::CoreShard;
-use base::fault_injection::{CrossCoreBug, cross_core_bug};
+use base::fault_injection::{Bug, is_injected};
 use base::request::{DbKey, Request};
 use base::slot_map::SlotMap;
 use persistence::wal::buffer::WalBuffer;
@@ -184,7 +184,7 @@ impl Undo {
         for (nth, (savepoint, (_, shard))) in savepoints.into_iter().zip(shards).enumerate() {
             let removed = shard.forget_effects();
             let transcript = shard.take_entries();
-            if nth > 0 && cross_core_bug(CrossCoreBug::OnlyFirstShardRolledBack) {
+            if nth > 0 && is_injected(Bug::OnlyFirstShardRolledBack) {
                 savepoint.release(shard.shard());
                 continue;
             }

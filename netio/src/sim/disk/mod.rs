@@ -21,7 +21,6 @@ mod tree;
 pub use fault::DiskOptions;
 
 use super::rng::Rng;
-use crate::compat::LINKED;
 use crate::file::{FileDone, FileFailure, FileOperation, FileRequest, FileTraits, Space};
 use file::SECTOR_BYTES;
 use std::cell::RefCell;
@@ -263,7 +262,7 @@ impl Disk {
                 self.check_space(1)
                     .and_then(|()| self.tree.link(&from, &to, now))
                     .map_err(failed("link", &from))?;
-                return Ok(Completion::Done(LINKED));
+                return Ok(Completion::Done(FileDone::Linked));
             }
         };
         let done = match request {

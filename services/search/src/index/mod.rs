@@ -160,7 +160,6 @@ impl Index {
     }
 
     /// Like [`Index::refresh`], but may leave the terms of a long text to [`Index::catch_up`].
-    #[doc(hidden)]
     pub fn begin_refresh<T>(
         &mut self,
         source: &impl Source,
@@ -244,7 +243,6 @@ impl Index {
 
     /// Leaves a changed key to [`Index::catch_up`], so that costly documents are spread over
     /// slices. Returns false if too many wait already.
-    #[doc(hidden)]
     pub fn postpone(&mut self, key: &[u8]) -> bool {
         let has_room = self.retries.bytes() < POSTPONED_BYTES_MAX;
         if has_room && self.schema.covers(key) {
@@ -369,7 +367,6 @@ impl Index {
 
     /// Like [`Index::link_vectors`], for a source with addresses. [`Index::catch_up`] must have
     /// returned true for it.
-    #[doc(hidden)]
     pub fn link_vectors_of(&mut self, source: &impl Source) {
         self.link_through(source);
     }
@@ -434,7 +431,6 @@ impl Index {
     }
 
     /// The mean memory of a document, or zero if there is none.
-    #[doc(hidden)]
     pub fn document_bytes(&self) -> usize {
         self.bytes().checked_div(self.documents.len()).unwrap_or(0)
     }

@@ -68,7 +68,6 @@ impl<T> Execution<T> {
 
     /// Lets the index remember which documents `readable` allows. While `readable` lives, no other
     /// filter may have this identity.
-    #[doc(hidden)]
     pub fn identify_reader(&mut self, identity: (usize, u16)) {
         self.identity = Some(identity);
     }

@@ -12,7 +12,6 @@ use store::Result;
 
 impl Plan {
     /// One line per clause, indented by its depth.
-    #[doc(hidden)]
     pub fn explain(&self) -> Result<String> {
         let mut printer = Printer {
             schema: &self.schema,

@@ -62,7 +62,6 @@ struct Combination {
 
 impl Plan {
     /// Parses the arguments of `FT.HYBRID` after the index name.
-    #[doc(hidden)]
     pub fn parse_hybrid(
         schema: Arc<Schema>,
         synonyms: Option<Arc<Lexicon>>,

@@ -29,7 +29,6 @@ pub struct Hit {
 }
 
 /// An [`Output`] with scores and lists.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct Page {
     pub total: u64,
@@ -37,7 +36,6 @@ pub struct Page {
 }
 
 /// A [`Hit`] with a score and lists.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct Record {
     pub key: Vec<u8>,
@@ -63,7 +61,6 @@ impl Partial {
     }
 
     /// Like [`Partial::finish`].
-    #[doc(hidden)]
     pub fn into_page(self, plan: &Plan) -> Result<Page> {
         let (total, rows) = self.run_steps(plan)?;
         Page::of(plan, total, rows)

@@ -248,13 +248,11 @@ impl Partial {
     }
 
     /// The number of documents that matched.
-    #[doc(hidden)]
     pub fn matches(&self) -> u64 {
         self.total
     }
 
     /// The work of merging this result and replying with it, in small rows.
-    #[doc(hidden)]
     pub fn merge_cost(&self) -> usize {
         let second = self.second.as_deref().map_or(0, Partial::merge_cost);
         self.rows.len() + self.bytes / BYTES_PER_ROW_COST + second

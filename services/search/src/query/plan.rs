@@ -52,13 +52,10 @@ pub struct Plan {
     /// Whether `DD` was given.
     pub deletes_documents: bool,
     /// Set by `WITHCURSOR`.
-    #[doc(hidden)]
     pub paging: Option<Paging>,
     /// How the result is shown.
-    #[doc(hidden)]
     pub form: Form,
     /// Whether this is `FT.PROFILE`.
-    #[doc(hidden)]
     pub is_profiled: bool,
     pub(super) hybrid: Option<Arc<Hybrid>>,
     pub(super) spelling: Option<Arc<Spellcheck>>,
@@ -86,7 +83,6 @@ pub struct Plan {
 }
 
 /// The command whose reply a result becomes.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Form {
     /// That of the [`Verb`].
@@ -100,7 +96,6 @@ pub enum Form {
 }
 
 /// How a cursor returns its result.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 pub struct Paging {
     /// Rows per reply.
@@ -206,7 +201,6 @@ impl Plan {
     }
 
     /// Like [`Plan::parse`], for an index that may have synonyms.
-    #[doc(hidden)]
     pub fn parse_with(
         schema: Arc<Schema>,
         synonyms: Option<Arc<Lexicon>>,
@@ -290,7 +284,6 @@ impl Plan {
     }
 
     /// Parses the arguments of `FT.TAGVALS` after the index name.
-    #[doc(hidden)]
     pub fn parse_tag_values(schema: Arc<Schema>, arguments: &[&[u8]]) -> Result<Plan> {
         let name = Args::new(arguments).bytes("the field")?;
         let field = worded(schema.require(name, None), "No such field")
@@ -306,7 +299,6 @@ impl Plan {
     }
 
     /// Fails unless the members of a cluster at `level` understand the request.
-    #[doc(hidden)]
     pub fn require_level(&self, level: FeatureLevel) -> Result<()> {
         self.query
             .level_4_feature
@@ -315,7 +307,6 @@ impl Plan {
 
     /// The plan that must run first, if the scores depend on statistics. Its merged result goes to
     /// [`Plan::with_corpus`].
-    #[doc(hidden)]
     pub fn corpus_plan(&self) -> Option<Plan> {
         let scoring = self.needed_scoring()?;
         (scoring.scorer.needs_corpus() && scoring.corpus.is_none()).then(|| Plan {
@@ -325,7 +316,6 @@ impl Plan {
     }
 
     /// This plan, with the result of its [`Plan::corpus_plan`].
-    #[doc(hidden)]
     pub fn with_corpus(&self, merged: &Partial) -> Plan {
         let corpus = Corpus::from_counts(
             merged
@@ -344,7 +334,6 @@ impl Plan {
     }
 
     /// What to append to the client's request, so that another group parses it into this plan.
-    #[doc(hidden)]
     pub fn internal_arguments(&self) -> Vec<Vec<u8>> {
         let mut arguments = match self
             .scoring

@@ -23,7 +23,6 @@ pub(super) struct Spellcheck {
 }
 
 /// A word that no document has.
-#[doc(hidden)]
 pub struct Correction {
     pub word: Vec<u8>,
     /// Similar words, each with the fraction of the documents that have it. The most common comes
@@ -33,7 +32,6 @@ pub struct Correction {
 
 impl Plan {
     /// Parses the arguments of `FT.SPELLCHECK` after the index name.
-    #[doc(hidden)]
     pub fn parse_spellcheck(
         schema: Arc<Schema>,
         dictionaries: Arc<Lexicon>,
@@ -124,7 +122,6 @@ impl Plan {
 
 impl Partial {
     /// The result of `FT.SPELLCHECK`, in the order of the query's words.
-    #[doc(hidden)]
     pub fn into_corrections(self, plan: &Plan) -> Vec<Correction> {
         let Some(check) = &plan.spelling else {
             return Vec::new();

@@ -37,7 +37,6 @@ pub struct Stream {
 
 impl Plan {
     /// Whether a [`Stream`] can run this plan.
-    #[doc(hidden)]
     pub fn can_stream(&self) -> bool {
         (self.verb, self.form) == (Verb::Aggregate, Form::Rows)
             && self.query.knn.is_none()

@@ -7,7 +7,6 @@ use crate::FeatureLevel;
 use crate::mvcc::Table;
 use crate::transaction::Op;
 
-#[doc(hidden)]
 impl Context<'_> {
     /// Whether some current keys are on disk.
     pub fn has_cold_keys(&self) -> bool {

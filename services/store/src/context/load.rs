@@ -7,7 +7,6 @@ use crate::limits::KEY_BYTES_MAX;
 use crate::transaction::Op;
 use crate::{Context, Entry, FeatureLevel, Result, Revision};
 
-#[doc(hidden)]
 impl Context<'_> {
     /// Raises the store's revision to `revision`, and makes all earlier ones unreadable.
     pub fn start_at(&mut self, revision: Revision) {

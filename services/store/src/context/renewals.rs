@@ -24,7 +24,6 @@ impl Context<'_> {
     /// Notes the current time for `id`, without logging it. Unlike the [`Context::cache`], it
     /// survives rollbacks. It is lost only where the service's resume hook runs, which must make up
     /// for that.
-    #[doc(hidden)]
     pub fn renew(&mut self, id: u64) {
         assert!(self.is_writable, "only the leader can renew");
         self.renewals
@@ -33,14 +32,12 @@ impl Context<'_> {
     }
 
     /// The time of the last [`Context::renew`], or zero.
-    #[doc(hidden)]
     pub fn renewed_at(&self, id: u64) -> u64 {
         self.renewals.times.get(&id).copied().unwrap_or(0)
     }
 
     /// Forgets `id` when the transaction commits. The service must call it for every ID that it no
     /// longer needs.
-    #[doc(hidden)]
     pub fn end_renewals(&mut self, id: u64) {
         self.renewals.ended.push(id);
     }

@@ -16,7 +16,6 @@ const CHANGES_PER_VERSION: usize = 8;
 impl Change<'_> {
     /// Whether it comes from [`Context::delete_at`]. Such changes follow the others of their
     /// revision, in key order.
-    #[doc(hidden)]
     pub fn is_deferred(&self) -> bool {
         self.sequence >= DEFERRED_SEQUENCE_MIN
     }
@@ -25,7 +24,6 @@ impl Change<'_> {
 impl Store {
     /// Sorted revisions that include all those from `from` on that changed a key in `range`. `None`
     /// if scanning the changes is cheaper.
-    #[doc(hidden)]
     pub fn revisions_of(&self, range: &KeyRange, from: Revision) -> Option<Vec<Revision>> {
         let versions_max = SCAN_KEYS_MAX.min(self.changes(from).ok()?.len() / CHANGES_PER_VERSION);
         if versions_max == 0 {
@@ -59,7 +57,6 @@ impl Store {
     }
 
     /// The revisions after `revision` that wrote or deleted a key, in order. Some are repeated.
-    #[doc(hidden)]
     pub fn changes_of<'a>(
         &'a self,
         key: &'a [u8],
@@ -85,7 +82,6 @@ impl Store {
     }
 
     /// The deferred changes of a revision in `range`. Finding the first is O(log² n).
-    #[doc(hidden)]
     pub fn deferred_changes<'a>(
         &'a self,
         revision: Revision,
@@ -121,7 +117,6 @@ impl Context<'_> {
     /// The key must not have been written since before `revision`, and a revision's keys must be
     /// given in order. The first call must be in the transaction that creates the revision. Until
     /// the last one, the service must hide the remaining keys and hold back watchers.
-    #[doc(hidden)]
     pub fn delete_at(&mut self, key: &[u8], revision: Revision) {
         assert!(
             self.feature_level() >= FeatureLevel::V4,

@@ -50,7 +50,6 @@ impl Gap {
 impl Store {
     /// Fails with `COMPACTED` if a reader that continues with revision `from` may have seen a
     /// change that was lost.
-    #[doc(hidden)]
     pub fn check_resume(&self, from: Revision) -> Result<()> {
         let has_seen_lost_change = |gap: &Gap| from > gap.complete + 1;
         self.gap_after(from)

@@ -23,7 +23,6 @@ pub(super) struct Cold {
     hand: Option<(StoreId, usize, usize)>,
 }
 
-#[doc(hidden)]
 impl Stores {
     /// The part of [`Stores::bytes`] that is in memory.
     #[inline]

@@ -3,7 +3,6 @@
 use super::{StoreId, Stores};
 
 /// The position of a pass over all leaves. Changes between its steps can make it miss some.
-#[doc(hidden)]
 #[derive(Clone)]
 pub struct LeafCursor {
     store: StoreId,
@@ -21,7 +20,6 @@ impl LeafCursor {
     }
 }
 
-#[doc(hidden)]
 impl Stores {
     pub fn first_leaf(&self) -> Option<LeafCursor> {
         self.slots.ids().next().map(LeafCursor::at_start_of)

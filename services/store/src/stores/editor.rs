@@ -80,7 +80,6 @@ impl Editor {
     }
 }
 
-#[doc(hidden)]
 impl Stores {
     /// Opens a store, which need not exist. No other method may be called until it is closed.
     pub fn open(&mut self, id: &StoreId) -> Editor {

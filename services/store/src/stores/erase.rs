@@ -19,7 +19,6 @@ pub(crate) type EraseHook = fn(&mut Context<'_>, &mut Erasure<'_>) -> Result<boo
 
 /// What an erasure counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Tally {
     /// Versioned keys, including those of locks and elections.
     Keys,
@@ -252,7 +251,6 @@ impl Stores {
     /// Erases a slice of a namespace's stores, from `position` or, if that is empty, from the
     /// start. Returns the next position, which is empty at the end. Only a leader may call it, and
     /// must then log [`Stores::effects`].
-    #[doc(hidden)]
     pub fn erase(
         &mut self,
         db: u16,

@@ -11,13 +11,11 @@ use std::sync::atomic::Ordering::SeqCst;
 
 impl Stores {
     /// The floor, or zero if there is none.
-    #[doc(hidden)]
     pub fn counter_floor(&self) -> &AtomicU64 {
         &self.counter_floor
     }
 
     /// Replaces [`Stores::counter_floor`] with the server's.
-    #[doc(hidden)]
     pub fn share_counter_floor(&mut self, floor: Arc<AtomicU64>) {
         self.counter_floor = floor;
     }

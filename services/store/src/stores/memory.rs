@@ -24,9 +24,7 @@ const HISTORY_SLACK_DIVISOR: usize = 16;
 
 /// What the stores of a shard, or those of one namespace on it, may use until the next
 /// [`Stores::set_allowances`].
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Allowance {
     /// The history of each store.
     pub history_bytes: usize,
@@ -57,9 +55,7 @@ impl Allowance {
 }
 
 /// The memory of a store or of a group of stores.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct StoreUsage {
     /// All of it.
     pub bytes: usize,
@@ -286,7 +282,6 @@ impl Store {
 
 impl Stores {
     /// Replaces the allowances: one for the whole shard, and further ones for some namespaces.
-    #[doc(hidden)]
     pub fn set_allowances(
         &mut self,
         shard: Allowance,
@@ -323,7 +318,6 @@ impl Stores {
 
     /// Replaces the budgets of the services that serve snapshots: the server's, and that of one
     /// namespace.
-    #[doc(hidden)]
     pub fn set_transient_budgets(
         &mut self,
         server: TransientBudget,
@@ -343,7 +337,6 @@ impl Stores {
     }
 
     /// The database and usage of each store of those services.
-    #[doc(hidden)]
     pub fn transient_usage(&self) -> impl Iterator<Item = (u16, TransientUsage)> {
         let slots = self
             .accounts
@@ -356,7 +349,6 @@ impl Stores {
     }
 
     /// Their part of [`Stores::uncharged_bytes`].
-    #[doc(hidden)]
     pub fn uncharged_transient_bytes(&self) -> usize {
         self.accounts
             .server_budget
@@ -364,13 +356,11 @@ impl Stores {
     }
 
     /// The part of [`Stores::bytes`] that does not count toward the server's limit.
-    #[doc(hidden)]
     pub fn uncharged_bytes(&self) -> usize {
         self.accounts.uncharged_bytes
     }
 
     /// The part of [`Stores::bytes_of`] that counts toward the namespace's quota.
-    #[doc(hidden)]
     pub fn charged_bytes_of(&self, db: u16) -> usize {
         let Some(usage) = self.accounts.by_db.get(&db) else {
             return 0;
@@ -384,7 +374,6 @@ impl Stores {
 
     /// The database, usage and number of deferred timers of each store that has uncharged memory or
     /// deferred timers.
-    #[doc(hidden)]
     pub fn uncharged_usage(&self) -> impl Iterator<Item = (u16, StoreUsage, usize)> {
         self.accounts.tracked.iter().map(|id| {
             let slot = &self.slots[id];
@@ -399,7 +388,6 @@ impl Stores {
     }
 
     /// Takes the stores whose history was compacted for lack of memory since the last call.
-    #[doc(hidden)]
     pub fn take_trimmed(&mut self) -> BTreeSet<StoreId> {
         std::mem::take(&mut self.accounts.trimmed)
     }

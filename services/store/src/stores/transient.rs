@@ -10,7 +10,6 @@ use crate::mvcc::Table;
 use std::ops::{Add, Sub};
 
 /// The memory of one such store, or of several.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TransientUsage {
     /// Current keys and staged writes. Applying an insert leaves this about the same.
@@ -23,7 +22,6 @@ pub struct TransientUsage {
 }
 
 /// What such stores of a shard may use under one limit: the server's or a namespace's.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TransientBudget {
     /// The history of each store. Beyond it, the oldest snapshots expire.
@@ -38,7 +36,6 @@ pub struct TransientBudget {
 }
 
 /// What is left of the budgets when a transaction begins.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Headroom {
     pub(crate) history_bytes_max: usize,

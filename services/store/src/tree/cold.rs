@@ -238,7 +238,6 @@ impl LeafLoader<'_> {
 }
 
 /// One step of the hand that spills leaves.
-#[doc(hidden)]
 pub struct Sweep<'a> {
     pub log: &'a Arc<dyn Spill>,
     /// Spill leaves however small or hot they are.

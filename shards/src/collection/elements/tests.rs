@@ -196,7 +196,7 @@ proptest! {
                 shard.set_deadline(DB, &key, deadline, NOW);
             }
             prop_assert_eq!(
-                shard.peek(DB, &key, NOW).map(|found| found.deadline),
+                shard.peek_key(DB, &key, NOW).map(|found| found.deadline),
                 (!model.is_empty()).then_some(deadline)
             );
             shard.check();
@@ -475,12 +475,12 @@ fn in_place_edits_work_at_all_record_lengths() {
     }
     assert!(!is_large(&shard, b"k", Kind::Hash));
     for field in model.keys() {
-        assert!(shard.peek(DB, &key, NOW).is_some());
+        assert!(shard.peek_key(DB, &key, NOW).is_some());
         let mut editor = Editor::open(&mut shard, DB, key, Kind::Hash, NOW).unwrap();
         assert!(editor.remove(field));
         editor.close();
     }
-    assert!(shard.peek(DB, &key, NOW).is_none());
+    assert!(shard.peek_key(DB, &key, NOW).is_none());
     shard.check();
 }
 
@@ -547,6 +547,8 @@ fn oversized_collection_cannot_be_moved_or_dumped() {
             format!("-{}\r\n", errors::TOO_LONG_TO_CARRY),
             "{line}"
         );
-        assert!(shard.peek(DB, &key, NOW).is_some() && shard.peek(DB, &target, NOW).is_none());
+        assert!(
+            shard.peek_key(DB, &key, NOW).is_some() && shard.peek_key(DB, &target, NOW).is_none()
+        );
     }
 }

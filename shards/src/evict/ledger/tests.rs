@@ -87,7 +87,7 @@ impl Cache {
         let shard = &self.shards[group % self.shards.len()];
         let exists = |number: &usize| {
             shard
-                .peek(
+                .peek_key(
                     Db(0),
                     &shard.key(format!("{group}:{number}").as_bytes()),
                     self.now,

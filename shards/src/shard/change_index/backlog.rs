@@ -20,7 +20,6 @@ const DISPLACEMENT_FACTOR: usize = 3;
 /// region's changes.
 const CHANGE_BYTES_MAX: usize = 1024;
 
-#[doc(hidden)]
 impl Shard {
     /// Expels the regions whose `backlogs` are about to stop the writes of a namespace that evicts.
     /// Returns their names.

@@ -10,7 +10,6 @@ use crate::value::json;
 use crate::value::json::{Document, JsonView, Plan, Value};
 use crate::value::{Large, LargeValue, Type};
 
-#[doc(hidden)]
 impl Shard {
     /// Looks up a document without counting an access. `None` if the key is missing or has another
     /// type.

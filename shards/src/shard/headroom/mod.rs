@@ -114,7 +114,6 @@ impl Headroom {
     }
 }
 
-#[doc(hidden)]
 impl Shard {
     /// Sets the limits and publishes this shard's usage. Call it periodically, because TTLs decide
     /// what may be evicted.

@@ -28,7 +28,7 @@ fn frozen(shard: &Shard, partition: PartitionId, now: u64) -> Frozen {
     for db in 0..DBS {
         let mut cursor = Cursor::default();
         loop {
-            cursor = shard.scan(Db(db), cursor, 1000, now, &mut |found| {
+            cursor = shard.scan_keys(Db(db), cursor, 1000, now, &mut |found| {
                 if PartitionId::of(Slot::of(found.key)) == partition {
                     all.insert(
                         (db, found.key.to_vec()),
@@ -175,7 +175,7 @@ fn apply(shard: &mut Shard, db: Db, change: &Change, salt: usize, now: &mut u64)
         }
         Change::Read { key } => {
             let key = key_bytes(key);
-            let _ = shard.read(db, &shard.key(&key), *now);
+            let _ = shard.read_key(db, &shard.key(&key), *now);
         }
         Change::Copy { from, to } => {
             let from = key_bytes(from);

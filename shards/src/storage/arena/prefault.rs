@@ -61,7 +61,6 @@ impl Prefaulter {
     ///
     /// # Errors
     /// If the kernel or a filter refuses. The arena then works as before.
-    #[doc(hidden)]
     pub fn prefer_node(&self, node: usize) -> io::Result<()> {
         let base = self.0.base.lock().unwrap_or_else(PoisonError::into_inner);
         if *base == 0 {

@@ -1,6 +1,5 @@
 //! Scalable Bloom filters with the hash function and the dimensions of Redis. A filter cannot be
-//! rebuilt from its bits, so only such a one can move between the two. Unstable: this module may
-//! change in any release.
+//! rebuilt from its bits, so only such a one can move between the two.
 //!
 //! A filter is a series of *layers*. Items go into the last, and a full one is followed by a larger
 //! one with half the error rate. Like a bitmap, the filter stays in its record at any size and

@@ -1,4 +1,4 @@
-//! JSON documents. Unstable: this module may change in any release.
+//! JSON documents.
 //!
 //! A small document is one encoded value (`encoding`) in its record. A larger one is cut into
 //! blocks (`tree`), so that a command reads and rewrites only the blocks on its path. [`Value`]

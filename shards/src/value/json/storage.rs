@@ -103,7 +103,6 @@ impl Document {
 }
 
 /// A live document, read in place.
-#[non_exhaustive]
 pub struct JsonView<'a> {
     /// The whole document.
     pub root: Value<'a>,

@@ -6,7 +6,6 @@ use super::{Budget, Error, Number};
 
 /// The type of a JSON value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(missing_docs, reason = "the names are the documentation")]
 pub enum Kind {
     Null,
     Bool,

@@ -137,7 +137,7 @@ impl WalScan<'_> {
                     "{} is encrypted with key {}, and {}",
                     path.display(),
                     header.key_number,
-                    keys.said()
+                    keys.describe()
                 )));
             }
             found.segments.push((seq, SEGMENT_HEADER_BYTES as u64));

@@ -15,7 +15,6 @@ const WATERMARK_NS: u64 = 3500 * MS;
 const KEYS: [&str; 3] = ["first", "second", "third"];
 
 /// What an operator does.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 pub enum Incident {
     /// A copy of a running follower starts at another address.
@@ -53,7 +52,6 @@ pub enum Incident {
 }
 
 /// Runs one seed and adds to `report`. An error describes the violation.
-#[doc(hidden)]
 pub fn run_incident(seed: u64, incident: Incident, report: &mut Report) -> Result<(), String> {
     run_cluster(seed, &format!("{incident:?}"), report, |cluster| {
         cluster.world.settings = cluster

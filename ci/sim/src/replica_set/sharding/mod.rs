@@ -11,12 +11,10 @@ mod scaling;
 mod sql;
 pub(super) mod workload;
 
-#[doc(hidden)]
 pub use identity::{Incident, run_incident};
 pub use recovery::{run_clock_reset, run_replacement};
 pub use regions::run_regions;
 pub use scaling::{Cost, measure_cost};
-#[doc(hidden)]
 pub use sql::serve_sql;
 
 use super::clients::{Mix, Session};
@@ -92,7 +90,6 @@ pub fn run(seed: u64, faults: Faults, report: &mut Report) -> Result<(), String>
 }
 
 /// Like [`run`], with the clients and the check of [`fills`].
-#[doc(hidden)]
 pub fn run_fills(seed: u64, faults: Faults, coverage: &mut Coverage) -> Result<(), String> {
     let name = format!("{faults:?}");
     run_cluster(seed, &name, &mut Report::default(), |cluster| {

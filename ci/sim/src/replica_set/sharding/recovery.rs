@@ -13,7 +13,6 @@ use shards::{PartitionId, Slot};
 ///
 /// Each partition must then have one owner, which the map names, and a surviving owner must have
 /// its data. The lost nodes then return, and must accept no write.
-#[doc(hidden)]
 pub fn run_replacement(
     seed: u64,
     route: [u16; 2],
@@ -56,7 +55,6 @@ pub fn run_replacement(
 }
 
 /// A group whose clocks were ahead cannot give partitions away until its clock is reset.
-#[doc(hidden)]
 pub fn run_clock_reset(seed: u64, report: &mut Report) -> Result<(), String> {
     run_cluster(seed, "a clock reset", report, |cluster| {
         cluster.start_idle_groups()?;

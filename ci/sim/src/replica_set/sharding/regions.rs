@@ -27,7 +27,6 @@ const EVICTING_DB: u16 = 2;
 const ROUNDS: usize = 6;
 
 /// Runs one seed and adds to `report`.
-#[doc(hidden)]
 pub fn run_regions(seed: u64, report: &mut Report) -> Result<(), String> {
     run_cluster(seed, "regions", report, |cluster| {
         cluster.start_regions()?;

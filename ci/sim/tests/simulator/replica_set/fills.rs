@@ -1,7 +1,7 @@
 //! No overtaken value is served as fresh.
 
 use super::{FAILURES_MAX, number};
-use base::fault_injection::{Bug, with};
+use base::fault_injection::{Bug, with_bug};
 use engine::moves::Step;
 use replication::InjectedBug;
 use simulation::replica_set::Scenario;
@@ -71,7 +71,7 @@ fn a_read_from_a_deposed_leader_is_detected() {
 fn an_invalidation_that_a_move_loses_is_detected() {
     detects(7, |seed, is_injected| {
         let faults = Faults::Crash(Victim::Coordinator, Step::Start);
-        with(is_injected.then_some(Bug::MoveTailDropped), || {
+        with_bug(is_injected.then_some(Bug::MoveTailDropped), || {
             run_fills(seed, faults, &mut Coverage::default())
         })
     });

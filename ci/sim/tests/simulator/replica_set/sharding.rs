@@ -1,7 +1,7 @@
 //! Partitions that move between groups under faults.
 
 use super::{FAILURES_MAX, number};
-use base::fault_injection::{Bug, with};
+use base::fault_injection::{Bug, with_bug};
 use engine::moves::Step;
 use simulation::replica_set::Report;
 use simulation::replica_set::sharding::{
@@ -77,9 +77,8 @@ fn a_clock_reset_lets_partitions_move_again() {
 
 fn detects(bug: Bug, faults: Faults, symptom: &str) {
     let run = |seed| run(seed, faults, &mut Report::default());
-    let seed = (2..40).find(|&seed| {
-        with(Some(bug), || run(seed)).is_err_and(|failure| failure.contains(symptom))
-    });
+    let seed = (2..40)
+        .find(|&seed| with_bug(bug, || run(seed)).is_err_and(|failure| failure.contains(symptom)));
     println!("{bug:?} is detected by seed {seed:?}");
     assert_eq!(run(seed.expect("no seed detects the bug")), Ok(()));
 }

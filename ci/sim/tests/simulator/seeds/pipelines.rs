@@ -8,7 +8,7 @@
 use super::{command, key, mixed_command, seeds, send};
 use crate::detection::detecting_seed;
 use base::fault_injection;
-use base::fault_injection::{Bug, CrossCoreBug, with_cross_core_bug};
+use base::fault_injection::{Bug, with_bug};
 use netio::sim::{DiskOptions, Rng, SimOptions};
 use simulation::history::{State, apply};
 use simulation::{Client, Recipe, World};
@@ -410,7 +410,7 @@ fn injected_ordering_bugs_are_found() {
     let check =
         |seed| run(seed, Mix::Contended, Shape::Few).unwrap_or_else(|history| panic!("{history}"));
     for (bug, symptom, first_seed) in bugs {
-        let seed = fault_injection::with(Some(bug), || {
+        let seed = fault_injection::with_bug(bug, || {
             detecting_seed(bug, symptom, first_seed..first_seed + 200, check)
         });
         // Without the bug, the same seed passes.
@@ -419,27 +419,27 @@ fn injected_ordering_bugs_are_found() {
 }
 
 /// Finds a seed that shows the bug with this symptom, and passes without it.
-fn assert_is_found(bug: CrossCoreBug, symptom: &str, mix: Mix, shape: Shape) {
+fn assert_is_found(bug: Bug, symptom: &str, mix: Mix, shape: Shape) {
     let check = |seed| run(seed, mix, shape).unwrap_or_else(|history| panic!("{history}"));
-    let seed = with_cross_core_bug(bug, || detecting_seed(bug, symptom, 1..201, check));
+    let seed = with_bug(bug, || detecting_seed(bug, symptom, 1..201, check));
     check(seed);
 }
 
 #[test]
 fn an_incomplete_rollback_of_a_script_is_found() {
-    let bug = CrossCoreBug::OnlyFirstShardRolledBack;
+    let bug = Bug::OnlyFirstShardRolledBack;
     assert_is_found(bug, "not linearizable", Mix::WithScripts, Shape::Many);
 }
 
 #[test]
 fn a_rollback_beyond_its_own_script_is_found() {
-    let bug = CrossCoreBug::RollbackDropsEarlierScripts;
+    let bug = Bug::RollbackDropsEarlierScripts;
     assert_is_found(bug, "not linearizable", Mix::Sharing, Shape::Few);
 }
 
 #[test]
 fn a_barrier_that_is_too_narrow_is_found() {
-    let bug = CrossCoreBug::BarrierNeverWidened;
+    let bug = Bug::BarrierNeverWidened;
     assert_is_found(
         bug,
         "a barrier splits a transaction",

@@ -4,7 +4,7 @@
 mod snapshots;
 
 use crate::detection::{detecting_seed, failure_of};
-use base::fault_injection::{SPILL_BUG, SpillBug};
+use base::fault_injection::{Bug, with_bug};
 use netio::sim::{DiskOptions, Rng, SimOptions};
 use simulation::cold::{set_disk_limit, with_all_cold};
 use simulation::{Client, Recipe, Value, World};
@@ -195,10 +195,8 @@ fn seeds() -> impl Iterator<Item = u64> {
 }
 
 /// Other tests run each scenario without a bug.
-fn assert_detects(bug: SpillBug, scenario: fn(u64), symptom: &str) {
-    SPILL_BUG.set(Some(bug));
-    detecting_seed(bug, symptom, 1..=4, scenario);
-    SPILL_BUG.set(None);
+fn assert_detects(bug: Bug, scenario: fn(u64), symptom: &str) {
+    with_bug(bug, || detecting_seed(bug, symptom, 1..=4, scenario));
 }
 
 fn slow_disk(seed: u64) {
@@ -538,23 +536,15 @@ fn a_read_of_a_deleted_value_is_discarded() {
 #[test]
 fn injected_spill_bugs_are_found() {
     assert_detects(
-        SpillBug::ReadOutlivesEntry,
+        Bug::ReadOutlivesEntry,
         expiry_during_a_read,
         "another key's value",
     );
+    assert_detects(Bug::CompactionRevivesEntry, slow_disk, "wrong value of key");
+    assert_detects(Bug::DamageIgnored, flipped_bits, "wrong value of key");
+    assert_detects(Bug::FailedWriteForgotten, torn_writes, "checksum mismatch");
     assert_detects(
-        SpillBug::CompactionRevivesEntry,
-        slow_disk,
-        "wrong value of key",
-    );
-    assert_detects(SpillBug::DamageIgnored, flipped_bits, "wrong value of key");
-    assert_detects(
-        SpillBug::FailedWriteForgotten,
-        torn_writes,
-        "checksum mismatch",
-    );
-    assert_detects(
-        SpillBug::WritesOutrunSpilling,
+        Bug::WritesOutrunSpilling,
         slow_disk,
         "memory is over its limit",
     );

@@ -84,7 +84,7 @@ pub(super) fn check(file: &File, found: &mut Vec<Finding>) {
         .map(|path| (path.line, path.first));
     // The central types are also searched by name, which finds relative paths and re-exports.
     let names: &[&str] = if allowed.is_some() {
-        &["Core", "Executor", "MeshMessage", "SharedState"]
+        &["Core", "Executor", "CoreMessage", "SharedState"]
     } else {
         &["Core"]
     };

@@ -2,7 +2,7 @@
 //! below it.
 //!
 //! An import is a path that starts at the crate root, with `crate` or with enough `super`s. A name
-//! that the root re-exports counts as the module that it comes from. The root itself, `compat`,
+//! that the root re-exports counts as the module that it comes from. The root itself,
 //! programs under `bin` and tests may import anything.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,7 +33,7 @@ const RULE: &str = "layer";
 const ROOT_FILES: [&str; 2] = ["lib.rs", "main.rs"];
 
 /// Top-level names that belong to no layer.
-const UNLAYERED: [&str; 4] = ["bin", "compat", "lib", "main"];
+const UNLAYERED: [&str; 3] = ["bin", "lib", "main"];
 
 /// Files and folders with these names hold only test code.
 const TEST_MODULES: [&str; 2] = ["test_support", "tests"];
@@ -100,7 +100,7 @@ impl Stack {
                     self.layers[level].name, self.layers[imported_level].name
                 ),
                 Some(_) => continue,
-                // An item of the root, of `compat` or of another crate.
+                // An item of the root or of another crate.
                 None if root_names.all.contains(&first) => continue,
                 // A glob import, here or in the root, would hide the layer.
                 None => format!("import `{first}` from the module that defines it"),
@@ -252,8 +252,8 @@ mod tests {
         ],
     };
 
-    const ROOT: &str = "mod compat; mod page; mod plan; mod tree;\n\
-                        pub use compat::*;\n\
+    const ROOT: &str = "mod page; mod plan; mod tree;\n\
+                        pub use tree::*;\n\
                         pub use crate::plan::{Plan, cost::Cost as Price};\n\
                         pub use page::Page;\n\
                         const VERSION: u8 = 1;";
@@ -294,10 +294,6 @@ mod tests {
             "plan/cost.rs",
             "use crate::{Plan, page, tree::Node};"
         ));
-        assert!(is_allowed(
-            "tree/node.rs",
-            "pub use crate::compat::in_tree::*;"
-        ));
     }
 
     #[test]
@@ -320,7 +316,7 @@ mod tests {
             "use crate::Plan;",
             "fn f(_: crate::Price) {}",
             "use crate::*;",
-            "use crate::ReleasedPlan;",
+            "use crate::GlobbedNode;",
             "use crate as db;",
         ] {
             assert!(!is_allowed("tree/node.rs", code), "{code}");
@@ -339,14 +335,12 @@ mod tests {
     }
 
     #[test]
-    fn tests_compat_and_programs_import_anything() {
+    fn tests_and_programs_import_anything() {
         let code = "use crate::plan::Plan;";
         for path in [
             "tree/tests.rs",
             "tree/tests/model.rs",
             "tree/test_support.rs",
-            "compat.rs",
-            "compat/tree.rs",
             "bin/db.rs",
         ] {
             assert!(is_allowed(path, code), "{path}");

@@ -9,7 +9,7 @@
 //! every wait. Below that mark, the sender reads no shared counter and the receiver wakes nobody.
 
 use super::{Channel, Mesh};
-use crate::fault_injection::{CrossCoreBug, cross_core_bug};
+use crate::fault_injection::{Bug, is_injected};
 use crate::mesh::batch::{BATCH_BYTES_TARGET, BATCHES_IN_FLIGHT_MAX, Message, MessageBatch};
 use crate::slot_map::CoreId;
 use netio::Wake;
@@ -46,7 +46,6 @@ impl<W: Wake, M: Message> Mesh<W, M> {
 
     /// Whether `core` is congested with this core's requests or pushes. If so, this core is woken
     /// when that may have ended.
-    #[doc(hidden)]
     pub fn is_backlogged(&mut self, core: CoreId) -> bool {
         self.is_congested(core) || self.has_push_backlog(core)
     }
@@ -68,7 +67,6 @@ impl<W: Wake, M: Message> Mesh<W, M> {
     }
 
     /// Replaces the credit of this core's queues, so that a test can reach it with little data.
-    #[doc(hidden)]
     pub fn set_credit_bytes(&mut self, bytes: u64) {
         assert!(bytes > 0, "an empty queue is never congested");
         self.credit_bytes = bytes;
@@ -127,7 +125,7 @@ impl<W: Wake, M: Message> Mesh<W, M> {
         // Only this core writes the total, so the addition need not be atomic.
         let bytes = u64::from(batch.credit_units) * UNIT_BYTES;
         returned.store(returned.load(Ordering::Relaxed) + bytes, Ordering::Release);
-        if batch.wakes_sender && !cross_core_bug(CrossCoreBug::CreditReturnedSilently) {
+        if batch.wakes_sender && !is_injected(Bug::CreditReturnedSilently) {
             self.notify(sender);
         }
     }

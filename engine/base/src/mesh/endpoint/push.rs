@@ -79,7 +79,6 @@ impl<W: Wake, M: Message> Mesh<W, M> {
     }
 
     /// Whether `core` is congested with pushes. If so, it notifies this core when that ends.
-    #[doc(hidden)]
     pub fn has_push_backlog(&mut self, core: CoreId) -> bool {
         if self.push_bytes(core) <= PUSH_BYTES_CONGESTED {
             return false;

@@ -31,7 +31,6 @@ impl Poll {
 impl<W: Wake, M: Message> Mesh<W, M> {
     /// The next response batch and its sender, within the budget that [`Mesh::publish`] renews.
     #[inline]
-    #[doc(hidden)]
     pub fn next_responses(&mut self) -> Option<(CoreId, MessageBatch<M>)> {
         if self.may_receive(Channel::RESPONSES) {
             self.receive_responses()
@@ -76,7 +75,6 @@ impl<W: Wake, M: Message> Mesh<W, M> {
     /// The next request batch in the request order, within the same budget. It waits while its
     /// sender's response queue has no credit.
     #[inline]
-    #[doc(hidden)]
     pub fn next_requests(&mut self) -> Option<(CoreId, MessageBatch<M>)> {
         let core = self.find_backlog()?;
         self.receive_requests(core)

@@ -29,14 +29,12 @@ impl<W: Wake, M: Message> Mesh<W, M> {
     }
 
     /// Adds a message to the [`Mesh::outbox`] for `core`.
-    #[doc(hidden)]
     pub fn send(&mut self, core: CoreId, channel: Channel, message: M) {
         self.outbox(core, channel).put_message(message);
     }
 
     /// Spares the next publication a visit to `core`, if nothing was put into the [`Mesh::outbox`]
     /// after all.
-    #[doc(hidden)]
     #[inline]
     pub fn skip_if_empty(&mut self, core: CoreId) {
         let link = &self.links[usize::from(core.0)];
@@ -98,7 +96,6 @@ impl<W: Wake, M: Message> Mesh<W, M> {
 
     /// Gives the requests in the outboxes their place in the request order at once. Their receivers
     /// are woken by the next [`Mesh::publish`].
-    #[doc(hidden)]
     pub fn order_requests(&mut self) {
         let has_requests = |core: &CoreId| {
             let [requests, _] = &self.links[usize::from(core.0)].queues;
@@ -146,7 +143,6 @@ impl<W: Wake, M: Message> Mesh<W, M> {
     }
 
     /// Keeps a received batch and its list of messages for reuse as an outbox.
-    #[doc(hidden)]
     #[inline]
     pub fn keep_spare(&mut self, batch: MessageBatch<M>, messages: Vec<M>) {
         if self.spare.len() < SPARE_MAX {
@@ -156,7 +152,6 @@ impl<W: Wake, M: Message> Mesh<W, M> {
     }
 
     /// Returns a request batch to its sender, which may get no response batch to reuse instead.
-    #[doc(hidden)]
     #[inline]
     pub fn return_batch(&mut self, sender: CoreId, mut batch: MessageBatch<M>, messages: Vec<M>) {
         batch.reset(messages);

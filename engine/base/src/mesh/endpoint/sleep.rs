@@ -26,7 +26,6 @@ impl<W: Wake, M: Message> Mesh<W, M> {
 
     /// Like [`Mesh::may_sleep`], but queued requests count only if the caller `accepts_requests`.
     /// That is asked after the fence, so it may read what a sender has written before publishing.
-    #[doc(hidden)]
     #[inline(always)]
     pub fn may_sleep_with(&mut self, accepts_requests: impl FnOnce() -> bool) -> bool {
         // The only core has no other sender, so it needs neither the flag nor the fence.

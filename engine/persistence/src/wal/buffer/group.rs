@@ -43,7 +43,6 @@ impl WalBuffer {
     }
 
     /// Starts a group unless one is open. Returns whether the caller must end it.
-    #[doc(hidden)]
     pub fn join_group(&mut self) -> bool {
         self.group.is_none().then(|| self.begin_group()).is_some()
     }
@@ -153,7 +152,6 @@ impl WalBuffer {
     }
 
     /// Makes [`WalBuffer::take_entries`] leave the entries that this transcript has now.
-    #[doc(hidden)]
     pub fn keep_entries(&mut self) {
         self.group = None;
         self.begin_group();

@@ -230,7 +230,6 @@ impl WalBuffer {
     }
 
     /// Sets the durability policy.
-    #[doc(hidden)]
     pub fn set_durability_policy(&mut self, policy: DurabilityPolicy) {
         self.reads_await_commit = policy.reads_await_commit();
         self.policy = policy;
@@ -261,14 +260,12 @@ impl WalBuffer {
     }
 
     /// The durability policy.
-    #[doc(hidden)]
     pub fn durability_policy(&self) -> &DurabilityPolicy {
         &self.policy
     }
 
     /// Sets the append time for the entries of this event-loop iteration.
     #[inline]
-    #[doc(hidden)]
     pub fn begin_iteration(&mut self, now: MonotonicNs) {
         self.now = now;
     }
@@ -401,7 +398,6 @@ impl WalBuffer {
     }
 
     /// Gives this buffer its share of `maxmemory`, which is zero without a limit.
-    #[doc(hidden)]
     pub fn set_budget(&mut self, memory_bytes_max: u64, core_count: u16) {
         let memory_bytes = if memory_bytes_max == 0 {
             usize::MAX
@@ -435,7 +431,6 @@ impl WalBuffer {
     }
 
     /// Logs what a command has just changed.
-    #[doc(hidden)]
     #[inline]
     pub fn record_change(&mut self, shard: &Shard, change: &ChangeRecord<'_>) {
         match change.effect {
@@ -444,7 +439,6 @@ impl WalBuffer {
             Effect::Rewritten => self.record_rewritten(shard, change),
             Effect::Databases => self.record_databases(change),
             Effect::Stores => self.record_stores(shard, change.now),
-            other => unreachable!("the WAL has no entry for {other:?}"),
         }
     }
 
@@ -853,7 +847,6 @@ impl WalBuffer {
     }
 
     /// The newest entry that may have touched this key.
-    #[doc(hidden)]
     pub fn last_write_of(&self, key: &Key<'_>) -> Lsn {
         let place = self.fresh.get(key.hash as usize % LAST_WRITE_SLOTS);
         // A slot may still hold the LSN of an entry that was moved to a transcript.
@@ -865,7 +858,6 @@ impl WalBuffer {
 
     /// The LSN that must commit before a reply may reveal the entry `observed`; zero if it need not
     /// wait.
-    #[doc(hidden)]
     pub fn lsn_to_await(&self, level: Level, observed: Lsn) -> Lsn {
         let until = match level {
             Level::Batch => observed,

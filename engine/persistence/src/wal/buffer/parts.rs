@@ -110,7 +110,6 @@ impl WalBuffer {
     }
 
     /// When the durability policy requires the next barrier; `None` if no part needs one.
-    #[doc(hidden)]
     pub fn barrier_due(&self) -> Option<MonotonicNs> {
         let (_, since) = self.cuts.uncovered?;
         let delay_ns = if self.cuts.framing.is_some() {
@@ -123,7 +122,6 @@ impl WalBuffer {
 
     /// Places the next barrier. Returns the LSN that must be synced for it; `None` if it covers no
     /// part in this WAL.
-    #[doc(hidden)]
     pub fn place_barrier(&mut self) -> Option<Lsn> {
         self.align_frame();
         let number = self.cuts.last_barrier.0 + 1;
@@ -142,7 +140,6 @@ impl WalBuffer {
     }
 
     /// Commits the parts before the last barrier. Call once all its cores have synced up to it.
-    #[doc(hidden)]
     pub fn complete_barrier(&mut self) {
         self.cuts.covered = None;
     }

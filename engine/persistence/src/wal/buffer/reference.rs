@@ -2,7 +2,7 @@
 //! [`shards::replay::reference`].
 
 use super::WalBuffer;
-use base::fault_injection::{CrossCoreBug, cross_core_bug};
+use base::fault_injection::{Bug, is_injected};
 use config::durability::Level;
 use shards::command::changes::{ChangeRecord, other_db};
 use shards::command::properties::Transfer;
@@ -25,17 +25,14 @@ impl WalBuffer {
     ///
     /// Replay needs both entries or neither. A snapshot could include only one of the partitions,
     /// and the members of a replica set take their own snapshots at any time.
-    #[doc(hidden)]
     pub fn accepts_reference(&self, db: Db, value_bytes: usize) -> bool {
-        let may_be_separated =
-            self.is_snapshotting && !cross_core_bug(CrossCoreBug::ReferenceAcrossSnapshot);
+        let may_be_separated = self.is_snapshotting && !is_injected(Bug::ReferenceAcrossSnapshot);
         let is_replayable = self.on && self.policy.level(db) != Level::None && !self.has_gap(db);
         value_bytes >= REFERENCE_BYTES_MIN && is_replayable && !self.is_raft && !may_be_separated
     }
 
     /// Logs the entry of a reference for the partition of `key`, which is its source or its target.
     /// Both must be in one group, or in the parts of one cross-shard write.
-    #[doc(hidden)]
     pub fn log_reference(&mut self, db: Db, reference: Reference<'_>, key: &Key<'_>, now: u64) {
         assert!(self.group.is_some(), "an entry alone cannot be replayed");
         let mut bytes = Vec::new();

@@ -37,7 +37,6 @@ impl WalBuffer {
     }
 
     /// Appends a command with which the change index has edited a key.
-    #[doc(hidden)]
     pub fn record_edit(&mut self, db: Db, key: &Key<'_>, args: Args<'_>, now: u64) {
         if self.is_on() && self.policy.level(db) != Level::None {
             let mut words = std::mem::take(&mut self.words);
@@ -50,7 +49,6 @@ impl WalBuffer {
     }
 
     /// Appends one transaction of a store.
-    #[doc(hidden)]
     pub fn record_store(&mut self, id: &StoreId, partition: PartitionId, effects: &[u8], now: u64) {
         if self.is_on() && self.policy.level(Db(id.db)) != Level::None {
             self.append(

@@ -8,7 +8,7 @@ use crate::task::{Outcome, Task};
 use crate::wal::FileOwner;
 use crate::wal::disk_space::is_full;
 use crate::wal::writer::{Identity, WriteError};
-use base::fault_injection::{CrossCoreBug, cross_core_bug};
+use base::fault_injection::{Bug, is_injected};
 use base::mesh::core_set::CoreSet;
 use base::slot_map::CoreId;
 use netio::{FileFailure, FileRequest, Kernel, MonotonicNs, Now};
@@ -326,7 +326,7 @@ impl JournalClient {
     }
 
     fn delete_if_unused<K: Kernel>(&mut self, kernel: &mut K) {
-        let ignores_users = cross_core_bug(CrossCoreBug::JournalDeletedEarly);
+        let ignores_users = is_injected(Bug::JournalDeletedEarly);
         if self.queue.lock().begin_deletion(ignores_users) {
             let path = self.identity.directory.journal();
             kernel.file(FileOwner::Log.token(DELETE), FileRequest::Unlink { path });

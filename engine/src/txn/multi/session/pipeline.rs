@@ -11,7 +11,7 @@ use crate::net::connection::{Modes, Stalls};
 use crate::runtime::core::Core;
 use crate::txn::multi::outcome::Outcome;
 use crate::txn::multi::{Start, Transaction, is_script};
-use base::fault_injection::{CrossCoreBug, cross_core_bug};
+use base::fault_injection::{Bug, is_injected};
 use base::request::{ReplyHandle, Request};
 use base::slot_map::{CoreId, SlotMap};
 use netio::{ConnId, Kernel};
@@ -140,7 +140,7 @@ impl Clients {
     /// Call when one of a connection's scripts leaves its round without having run.
     pub(in crate::txn) fn interrupt_script_round(&mut self, id: ConnId) {
         if let Some(multi) = self.get_mut(id).and_then(|conn| conn.multi.as_mut()) {
-            multi.scripts.is_interrupted = !cross_core_bug(CrossCoreBug::RoundMemberOvertakes);
+            multi.scripts.is_interrupted = !is_injected(Bug::RoundMemberOvertakes);
         }
     }
 

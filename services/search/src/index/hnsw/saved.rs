@@ -25,7 +25,6 @@ const BLOCK_BYTES: usize = if cfg!(test) { 1 << 10 } else { 31 << 10 };
 const IDS_PER_BLOCK: usize = 4096;
 
 /// Where saving an index continues.
-#[doc(hidden)]
 #[derive(Default)]
 pub struct GraphCursor {
     field: usize,
@@ -50,7 +49,6 @@ impl Restore {
     }
 }
 
-#[doc(hidden)]
 impl Index {
     /// Identifies the definition. Blocks must be restored into an index with the same one.
     pub fn fingerprint(&self) -> u64 {

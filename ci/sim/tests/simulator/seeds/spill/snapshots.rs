@@ -2,7 +2,7 @@
 
 use super::{CLIENTS, DATA_BYTES, DISK_BYTES, Request, Run, assert_detects, seeds};
 use crate::detection::failure_of;
-use base::fault_injection::SpillBug;
+use base::fault_injection::Bug;
 use netio::sim::DiskOptions;
 use shards::wal::LinkedSegment;
 use simulation::Value;
@@ -319,35 +319,31 @@ fn the_next_snapshot_has_no_erased_data() {
 
 #[test]
 fn injected_snapshot_bugs_are_found() {
-    assert_detects(SpillBug::SegmentNotSynced, restart, "bytes instead of");
-    assert_detects(SpillBug::OpenSegmentLinked, restart, "bytes instead of");
+    assert_detects(Bug::SegmentNotSynced, restart, "bytes instead of");
+    assert_detects(Bug::OpenSegmentLinked, restart, "bytes instead of");
     assert_detects(
-        SpillBug::LoadingSegmentFreed,
+        Bug::LoadingSegmentFreed,
         restart,
         "a segment is deleted while it is loading",
     );
+    assert_detects(Bug::LinkFailureIgnored, failed_links, "the file is missing");
     assert_detects(
-        SpillBug::LinkFailureIgnored,
-        failed_links,
-        "the file is missing",
-    );
-    assert_detects(
-        SpillBug::SegmentNotVerified,
+        Bug::SegmentNotVerified,
         damage_before_a_snapshot,
         "checksum mismatch",
     );
     assert_detects(
-        SpillBug::TruncatedSegmentAdopted,
+        Bug::TruncatedSegmentAdopted,
         |seed| truncated_segment(seed, "batch"),
         "the file is truncated",
     );
     assert_detects(
-        SpillBug::FallbackLosesUnloggedData,
+        Bug::FallbackLosesUnloggedData,
         |seed| truncated_segment(seed, "none"),
         "wrong value of key",
     );
     assert_detects(
-        SpillBug::ErasedSegmentLinked,
+        Bug::ErasedSegmentLinked,
         |seed| {
             // After a restart, the segments may have been rewritten before the snapshot begins.
             erasure(seed, true);
