@@ -420,8 +420,7 @@ impl Pool {
             Err(error) if matches!(error.server_code(), Code::WrongPass | Code::Locked) => {
                 Err(error)
             }
-            // The server is unavailable, which the call will find out too, or it is a leader of an
-            // earlier release.
+            // The server is unavailable, which the call will find out too.
             _ => Ok(Some(tenant)),
         }
     }
@@ -578,11 +577,9 @@ impl Pool {
         mut replies: Vec<Value>,
         preamble: usize,
     ) -> Result<Vec<Value>, PoolError> {
-        for (index, reply) in replies.drain(..preamble).enumerate() {
+        for reply in replies.drain(..preamble) {
             match reply {
-                // Other errors come from a leader of an earlier release, which does not know
-                // `GATEWAY RESERVE`.
-                Value::Error(why) if index == 0 || is_share_used_up(&why) => {
+                Value::Error(why) => {
                     if Code::of(&why) == Code::WrongPass {
                         self.tenants().forget(&caller.proof);
                     }

@@ -171,6 +171,11 @@ impl Shard {
         }
     }
 
+    /// Whether the running handler replays a logged command.
+    pub(crate) fn is_replaying(&self) -> bool {
+        self.json_rules == Rules::Logged
+    }
+
     fn check_db(&self, entry: &Entry<'_>) -> Result<(), LogError> {
         if entry.db.0 < self.db_count() {
             return Ok(());

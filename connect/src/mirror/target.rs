@@ -42,7 +42,7 @@ const SCRIPT: &str = concat!("#!lua\n", include_str!("apply.lua"));
 /// Deletes and checkpoints must pass on a full server.
 const SCRIPT_ALLOW_OOM: &str = concat!("#!lua flags=allow-oom\n", include_str!("apply.lua"));
 
-/// The last field of a state. Release 0.2.0 omits it, also after a downgrade.
+/// The last field of a state. A state that 0.2.0 wrote lacks it.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Version {
     /// The ownership sets are incomplete.

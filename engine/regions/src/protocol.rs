@@ -39,8 +39,8 @@ pub(crate) struct Welcome {
     pub(crate) link: Option<u64>,
     /// The peer addresses of the receiver's group.
     pub(crate) addresses: Vec<String>,
-    /// The name of its [strategy](crate::Node::strategy). Release 0.2.0 sends none.
-    pub(crate) strategy: Option<String>,
+    /// The name of its [strategy](crate::Node::strategy).
+    pub(crate) strategy: String,
     pub(crate) search: Option<Search>,
 }
 
@@ -74,7 +74,7 @@ pub(crate) enum Request {
     /// Expels a region from this core's partitions. Replies like `FindServices`, with `false`.
     Expel { peer: PeerIds },
     /// Replies like `FindServices`, with whether the link has exchanged a page in this epoch or a
-    /// later one. From feature level 6.
+    /// later one.
     HasJoined { peer: PeerIds },
 }
 
@@ -89,17 +89,11 @@ pub(crate) struct Batch {
     pub(crate) is_unverified: bool,
 }
 
-/// The lowest version that has a strategy's pages, so that an older region can still link.
+/// The version of a strategy's pages.
 pub(crate) fn version_of(strategy: Strategy) -> u32 {
     match strategy {
         Strategy::Values => 1,
         Strategy::Elements => 2,
-    }
-}
-
-impl Welcome {
-    pub(crate) fn strategy(&self) -> &str {
-        self.strategy.as_deref().unwrap_or(Strategy::Values.name())
     }
 }
 

@@ -142,7 +142,7 @@ async fn identify(
         region,
         link,
         addresses,
-        strategy: Some(node.strategy(Db(db)).name().into()),
+        strategy: node.strategy(Db(db)).name().into(),
         search,
     };
     Ok((db, welcome))

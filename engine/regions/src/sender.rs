@@ -190,11 +190,11 @@ impl Sender {
                 self.own_region
             ));
         };
-        if welcome.strategy() != self.strategy.name() {
+        if welcome.strategy != self.strategy.name() {
             return Err(format!(
                 "it has the strategy {}, and this region {}; unlink one and link it again with \
                  --strategy",
-                printable(welcome.strategy().as_bytes()),
+                printable(welcome.strategy.as_bytes()),
                 self.strategy.name()
             ));
         }
@@ -308,7 +308,7 @@ pub async fn probe(
         "region": welcome.region,
         "addresses": welcome.addresses,
         "has_services": has_services,
-        "strategy": welcome.strategy(),
+        "strategy": welcome.strategy,
         "own_strategy": node.strategy(db).name(),
     }))
 }

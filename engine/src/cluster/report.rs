@@ -1,6 +1,7 @@
 //! Formats the replica set's status as JSON, `INFO` fields and metrics.
 
 use super::{ClusterView, Node, differences};
+use crate::replica_set::OUTDATED_LEVEL;
 use config::replica_set::topology;
 use config::replica_set::topology::{Address, CORES_KEY, PORT_KEY};
 use persistence::timeline::Counters;
@@ -16,7 +17,9 @@ pub(crate) fn not_ready(node: &impl Node, view: &ClusterView) -> Option<&'static
     if node.is_removed() {
         Some("this group was removed from the cluster")
     } else {
-        view.diagnosis.not_ready
+        let is_outdated = view.feature_level < FeatureLevel::OLDEST;
+        let outdated = is_outdated.then_some(OUTDATED_LEVEL);
+        view.diagnosis.not_ready.or(outdated)
     }
 }
 
@@ -101,12 +104,7 @@ pub(crate) fn digests(
 }
 
 /// The reply to `REPLICASET FORCE-RECOVER`: what this node has, and what may be lost.
-pub(crate) fn recovery(
-    status: &Status,
-    counters: Counters,
-    level: FeatureLevel,
-    started: bool,
-) -> Value {
+pub(crate) fn recovery(status: &Status, counters: Counters, started: bool) -> Value {
     let Status {
         id,
         last_index,
@@ -132,11 +130,14 @@ pub(crate) fn recovery(
             info.peer_address
         ));
     }
-    warnings.extend(
-        fork_warnings(counters, level)
-            .into_iter()
-            .map(str::to_owned),
-    );
+    let consequence = match counters {
+        Counters::Raise => {
+            "Revisions, fencing tokens and job IDs continue above any issued before."
+        }
+        Counters::Keep => "Fencing tokens and job IDs repeat, and watchers can miss changes.",
+    };
+    warnings.push(consequence.into());
+    warnings.push("Links to other regions and sinks are suspended.".into());
     warnings.push(
         "If a majority still runs behind a partition, two replica sets will accept writes. Stop \
          the other nodes first."
@@ -154,34 +155,6 @@ pub(crate) fn recovery(
         "removed": removed,
         "warnings": warnings
     })
-}
-
-/// What a forced recovery does to counters, history, links and sinks.
-fn fork_warnings(counters: Counters, level: FeatureLevel) -> Vec<&'static str> {
-    let mut warnings = vec![match counters {
-        Counters::Raise => {
-            "Revisions, fencing tokens and job IDs continue above any issued before."
-        }
-        Counters::Keep => "Fencing tokens and job IDs repeat, and watchers can miss changes.",
-    }];
-    if level >= FeatureLevel::V6 {
-        warnings.push("Links to other regions and sinks are suspended.");
-        return warnings;
-    }
-    warnings.push(match counters {
-        Counters::Raise => {
-            "Below feature level 6, that discards the history of versioned keys and state machines."
-        }
-        Counters::Keep => {
-            "--raise-counters prevents that, but below feature level 6 it discards the history of \
-             versioned keys and state machines."
-        }
-    });
-    warnings.push(
-        "Links to other regions and sinks are suspended. A leader of an older release ignores \
-         that, so add only upgraded nodes.",
-    );
-    warnings
 }
 
 /// A member's part of `INFO replication`.

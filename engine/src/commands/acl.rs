@@ -9,7 +9,6 @@ use netio::Kernel;
 use shards::acl::Permissions;
 use shards::command::{COMMANDS_BY_NUMBER, Resolved, categories, errors, resolve};
 use shards::number;
-use shards::wal::FeatureLevel;
 use wire::{Args, Reply};
 
 const NO_SUCH_USER: &[u8] = b"There is no such user";
@@ -249,7 +248,6 @@ impl<K: Kernel> CommandContext<'_, K> {
         change: impl FnOnce(&mut Users) -> Result<T, Vec<u8>>,
         respond: fn(T, &mut Reply<'_>),
     ) {
-        let level = self.shared().feature_level();
         let is_stored = self.settings().dir.is_some();
         let checked = |users: &mut Users, settings: &Settings| {
             let before = users.clone();
@@ -268,7 +266,7 @@ impl<K: Kernel> CommandContext<'_, K> {
             if is_stored {
                 users.check_sizes(&before)?;
             }
-            check_level(users, &before, level).map(|()| result)
+            Ok(result)
         };
         self.replace_users(request, out, checked, respond);
     }
@@ -283,13 +281,10 @@ impl<K: Kernel> CommandContext<'_, K> {
         respond: fn(T, &mut Reply<'_>),
     ) {
         let shared = self.shared();
-        let has_generations = shared.feature_level() >= FeatureLevel::V6;
         let apply = |users: &mut Users, settings: &Settings| -> Result<T, Vec<u8>> {
             let before = users.clone();
             let result = change(users, settings)?;
-            if has_generations {
-                users.advance_generations(&before);
-            }
+            users.advance_generations(&before);
             Ok(result)
         };
         match shared.settings.hold(self.settings(), |settings| {
@@ -306,122 +301,6 @@ impl<K: Kernel> CommandContext<'_, K> {
             }
         }
     }
-}
-
-/// Checks that every member would read from the WAL the permissions that `users` have gained or
-/// lost since `before`.
-fn check_level(users: &Users, before: &Users, level: FeatureLevel) -> Result<(), Vec<u8>> {
-    const UPGRADE: &str = "needs `corewheel cluster finalize-upgrade`";
-    if level >= FeatureLevel::V6 {
-        return Ok(());
-    }
-    let records = users.records(None);
-    let rules = records
-        .values()
-        .flat_map(|line| line.split(|byte| *byte == b' '))
-        .filter_map(|rule| str::from_utf8(rule).ok());
-    let is_too_new =
-        |name: &&str| is_level_6(name) || (level < FeatureLevel::V4 && is_level_4(name));
-    if let Some(name) = rules
-        .filter_map(|rule| rule.trim_matches(['(', ')']).strip_prefix(['+', '-']))
-        .find(is_too_new)
-    {
-        return Err(format!("a rule for '{name:.64}' {UPGRADE}").into_bytes());
-    }
-    if level >= FeatureLevel::V4 {
-        return Ok(());
-    }
-    if let Some(user) = users.newly_limiting_roles(before).map(<[u8]>::escape_ascii) {
-        return Err(format!(
-            "limiting the roles of user '{user}' with db= {UPGRADE}; until then, put db= in the \
-             role"
-        )
-        .into_bytes());
-    }
-    if users
-        .iter()
-        .any(|user| user.passwords.keys().any(auth::Password::is_scram))
-    {
-        return Err(format!("a SCRAM password {UPGRADE}").into_bytes());
-    }
-    match users.unknown_namespaces().first() {
-        Some(name) => Err(format!(
-            "there is no namespace '{name:.64}', and naming a future one {UPGRADE}"
-        )
-        .into_bytes()),
-        None => Ok(()),
-    }
-}
-
-/// Like [`is_level_4`], for the release of levels 4 and 5.
-fn is_level_6(name: &str) -> bool {
-    let command = name.split('|').next().unwrap_or(name);
-    command.starts_with("bf.")
-        || command.starts_with("cache.")
-        || command.starts_with("memcached.")
-        || matches!(
-            command,
-            "@bloom"
-                | "clusterscan"
-                | "commandlog"
-                | "connector"
-                | "increx"
-                | "json.numpowby"
-                | "sql.run"
-                | "sql.run_ro"
-                | "xcfgset"
-                | "xidmprecord"
-                | "xnack"
-        )
-        || name.starts_with("hotkeys|")
-        || matches!(
-            name,
-            "client|capa"
-                | "client|restore-expiry"
-                | "cluster|slot-stats"
-                | "memory|compressibility"
-                | "region|resume"
-                | "script|show"
-                | "sink|discard"
-                | "sink|fill"
-                | "sink|misses"
-        )
-}
-
-/// Whether the release of level 3 does not know this command or category, and so could not load a
-/// rule that names it.
-fn is_level_4(name: &str) -> bool {
-    const OLDER_SEARCH: [&str; 6] = [
-        "ft._list",
-        "ft.aggregate",
-        "ft.create",
-        "ft.dropindex",
-        "ft.info",
-        "ft.search",
-    ];
-    const SUBCOMMANDS: [&str; 4] = [
-        "replicaset|finalize-upgrade",
-        "replicaset|pin",
-        "replicaset|reset-clock",
-        "replicaset|unpin",
-    ];
-    const NEWER_SQL: [&str; 10] = [
-        "changes", "clock", "finish", "prepare", "resolve", "sample", "stores", "sweep",
-        "validate", "waits",
-    ];
-    let command = name.split('|').next().unwrap_or(name);
-    (command.starts_with("ft.") && !OLDER_SEARCH.contains(&command))
-        || command.starts_with("json.")
-        || is_level_6(name)
-        || matches!(
-            command,
-            "@json" | "kv.import" | "kv.ingest" | "region" | "sink"
-        )
-        || command
-            .strip_prefix("sql.")
-            .is_some_and(|name| NEWER_SQL.contains(&name))
-        || matches!(name, "gateway|full" | "gateway|reserve" | "gateway|stores")
-        || SUBCOMMANDS.contains(&name)
 }
 
 /// `ACL SETUSER username [rule ...]`: applied on every core before the reply.
@@ -473,7 +352,6 @@ pub(super) fn load<K: Kernel>(
     let read = |users: &mut Users, settings: &Settings| {
         let loaded = users.reload(path, settings, &shared.system.configured_users())?;
         loaded.check_sizes(users)?;
-        check_level(&loaded, users, shared.feature_level())?;
         loaded.warn_of_unknown_namespaces();
         shared
             .system
@@ -666,28 +544,6 @@ pub(super) fn log<K: Kernel>(
         ] {
             reply.bulk(field.as_bytes());
             reply.integer(value as i64);
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn rules_need_the_level_that_released_their_command() {
-        let level_3 = include_str!("../../../ci/fixtures/released/6a969a0/surface.txt");
-        let level_5 = include_str!("../../../ci/fixtures/released/9c5a79c/surface.txt");
-        for command in shards::command::COMMANDS_BY_NUMBER
-            .iter()
-            .filter(|command| command.subcommands.is_empty())
-        {
-            let name = command.full_name;
-            let is_in = |surface: &str| {
-                surface
-                    .lines()
-                    .any(|line| line.strip_prefix("command ") == Some(name))
-            };
-            assert_ne!(is_in(level_5), super::is_level_6(name), "{name}");
-            assert_ne!(is_in(level_3), super::is_level_4(name), "{name}");
         }
     }
 }

@@ -10,10 +10,9 @@ use netio::Kernel;
 use persistence::records;
 use regions::{Node, edits, status};
 use replication::CallError;
-use shards::change_index::{Definition, ReadThrough, Sink, SinkCursor, Strategy};
+use shards::change_index::{Definition, ReadThrough, Sink, SinkCursor};
 use shards::command::{COMMANDS_BY_NUMBER, errors};
 use shards::stores::{Access, KeyRange};
-use shards::wal::FeatureLevel;
 use std::sync::Arc;
 use wire::Reply;
 
@@ -77,13 +76,6 @@ fn run<K: Kernel>(
         }
         "region|link" => {
             let region = ctx.shared().region();
-            let is_elements = |arg: &&[u8]| Strategy::named(arg) == Some(Strategy::Elements);
-            if args[2..].iter().any(is_elements) {
-                ctx.shared()
-                    .feature_level()
-                    .require(FeatureLevel::V6, "the strategy elements")
-                    .map_err(|error| error.to_string())?;
-            }
             edit(ctx, request, (b"", Access::ReadWrite), |definition| {
                 edits::link(definition, region, &args)
             })
@@ -204,10 +196,6 @@ pub(super) fn edit<K: Kernel>(
     change: impl FnOnce(&mut Definition) -> Result<(), String>,
 ) -> Outcome {
     authorize(ctx, request, prefix, access)?;
-    ctx.shared()
-        .feature_level()
-        .require(FeatureLevel::V4, "a link, counter or sink")
-        .map_err(|error| error.to_string())?;
     // A new link or sink must not look older than a fork, which another machine's clock may have
     // dated.
     let now = ctx
@@ -248,10 +236,6 @@ fn resume<K: Kernel>(
         return Err(errors::SYNTAX.into());
     }
     authorize(ctx, request, b"", Access::ReadWrite)?;
-    ctx.shared()
-        .feature_level()
-        .require(FeatureLevel::V6, "REGION RESUME")
-        .map_err(|error| error.to_string())?;
     let now = ctx.now_ms();
     ctx.shared()
         .catalog

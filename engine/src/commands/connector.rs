@@ -9,7 +9,6 @@ use netio::Kernel;
 use replication::GroupId;
 use shards::command::{COMMANDS_BY_NUMBER, errors};
 use shards::stores::{Access, KeyRange};
-use shards::wal::FeatureLevel;
 use wire::Reply;
 
 const NAME_BYTES_MAX: usize = 50;
@@ -39,10 +38,6 @@ fn add<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request) -> Outcome
         return Err("READONLY a replica has no mirrors".into());
     }
     let shared = ctx.shared();
-    let level = shared
-        .feature_level()
-        .require(FeatureLevel::V6, "CONNECTOR ADD");
-    level.map_err(|error| error.to_string())?;
     let added = shared
         .catalog
         .change(|catalog| catalog.add_mirror(request.db, &name));

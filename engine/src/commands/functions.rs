@@ -18,9 +18,7 @@ pub(super) fn change<K: Kernel>(
     request: &Request,
     out: &mut Vec<u8>,
 ) {
-    if let Err(why) =
-        Change::of(request).and_then(|change| change.check_level(ctx.shared().feature_level()))
-    {
+    if let Err(why) = Change::of(request) {
         return Reply::new(out, request.proto).error_bytes(&why);
     }
     ctx.scatter_to(

@@ -42,7 +42,7 @@ pub(super) fn administer<K: Kernel>(
             b"cancel" => admin::cancel(&network).await?,
             b"backup" => backup::create(&network, &shared, job).await?,
             b"finalize-upgrade" => upgrade::finalize(&network, &shared, plan.is_dry_run).await?,
-            _ => admin::plan(&network, &shared, &plan).await?,
+            _ => admin::plan(&network, &plan).await?,
         };
         Ok(json_reply(&report))
     });
@@ -65,8 +65,8 @@ pub(super) fn pin<K: Kernel>(
     ) {
         (None, _) => reply.error("ERR the partition must be a number from 0 to 255"),
         (_, Some(Err(why))) => reply.error(&format!("ERR {why}")),
-        (Some(partition), _) => ctx.reply_from_task(move |network, shared| async move {
-            pins::set(&network, &shared, partition.into(), group)
+        (Some(partition), _) => ctx.reply_from_task(move |network, _| async move {
+            pins::set(&network, partition.into(), group)
                 .await
                 .map(|report| json_reply(&report))
         }),

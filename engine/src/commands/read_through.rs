@@ -12,7 +12,6 @@ use shards::command::errors;
 use shards::number::parse_u64;
 use shards::read_through::{Miss, Unsent};
 use shards::stores::Access;
-use shards::wal::FeatureLevel;
 use shards::{Db, Slot};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -45,10 +44,6 @@ pub(super) fn create<K: Kernel>(
         _ => return Err(errors::SYNTAX.into()),
     };
     changes::authorize(ctx, request, args[1], Access::ReadWrite)?;
-    ctx.shared()
-        .feature_level()
-        .require(FeatureLevel::V6, "a read-through sink")
-        .map_err(|error| error.to_string())?;
 
     let request = request.clone();
     ctx.scatter_to(

@@ -12,7 +12,6 @@ use persistence::timeline::Counters;
 use replication::{AdminError, AdminReply, AdminRequest, Intervention, MemberId, Role, Status};
 use serde_json::json;
 use shards::command::errors;
-use shards::wal::FeatureLevel;
 use wire::{Proto, Reply, ServerError};
 
 /// The limit on a member's ID or address.
@@ -200,13 +199,7 @@ fn force_recover<K: Kernel>(
     if status.leader.is_some() || can_elect {
         return reply.error("ERR a majority is still reachable; remove failed members instead");
     }
-    let level = ctx.shared().feature_level();
-    // Below level 6, raising the counters discards history, so that needs the option.
-    let mut counters = counters.unwrap_or(if level >= FeatureLevel::V6 {
-        Counters::Raise
-    } else {
-        Counters::Keep
-    });
+    let mut counters = counters.unwrap_or(Counters::Raise);
     if confirmation.is_some() {
         counters = ctx.shared().cluster.request_recovery(counters);
         let set = &ctx.shared().replica_set;
@@ -218,7 +211,7 @@ fn force_recover<K: Kernel>(
         }
     }
     reply.bulk(
-        report::recovery(status, counters, level, confirmation.is_some())
+        report::recovery(status, counters, confirmation.is_some())
             .to_string()
             .as_bytes(),
     );

@@ -29,7 +29,7 @@ const WEIGHED_BYTES_MIN: f64 = (16 << 20) as f64;
 const WEIGHED_SAMPLES_MIN: f32 = 400.0;
 const ADDRESSES_SHOWN: usize = 3;
 
-/// By core. Empty for a group that is down, or whose leader runs an older release.
+/// By core. Empty for a group that is down.
 type Profiles = BTreeMap<GroupId, Vec<Profile>>;
 type Usages = BTreeMap<GroupId, Result<Usage, CallError>>;
 
@@ -43,7 +43,7 @@ pub(crate) async fn groups(network: &Network, node: &dyn Node) -> Result<Value, 
     let mut report = summary(node, &map);
     report["is_current"] = is_current.into();
     report["pins"] = if is_current {
-        json!(pins::read(network, node).await.ok())
+        json!(pins::read(network).await.ok())
     } else {
         Value::Null
     };
@@ -84,13 +84,9 @@ async fn usage(network: &Network, group: GroupId) -> Result<Usage, CallError> {
 }
 
 /// Computes a plan, and unless it is a dry run, puts it in place of the pending moves.
-pub(crate) async fn plan(
-    network: &Network,
-    node: &dyn Node,
-    request: &PlanRequest,
-) -> Result<Value, CallError> {
+pub(crate) async fn plan(network: &Network, request: &PlanRequest) -> Result<Value, CallError> {
     let mut map = read_map(network).await?;
-    let pins = pins::read(network, node).await?;
+    let pins = pins::read(network).await?;
     let (usages, profiles) = join(usages(network, &map), profiles(network, &map)).await;
     let weights = weights(&usages, &profiles);
     let replan = |map: &mut ClusterMap| {

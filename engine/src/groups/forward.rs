@@ -328,14 +328,6 @@ fn merge_erasures(reports: &[Value], proto: Proto) -> Vec<u8> {
         reply.bulk(name);
         match (name.as_slice(), first) {
             (_, Value::Bulk(text)) => reply.bulk(text),
-            // A group that runs the previous release neither erases nor reports the services' data.
-            (b"complete", _)
-                if reports
-                    .iter()
-                    .any(|report| field(report, b"left").is_none()) =>
-            {
-                reply.integer(0)
-            }
             (b"complete", _) => reply.integer(numbers.min().unwrap_or(0)),
             (b"passes" | b"snapshots-until-gone", _) => reply.integer(numbers.max().unwrap_or(0)),
             _ => reply.integer(numbers.sum()),

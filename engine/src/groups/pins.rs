@@ -1,30 +1,21 @@
 //! Partitions that plans leave in a chosen group.
 
 use super::operations::Operation;
-use super::{Node, update_map};
+use super::update_map;
 use persistence::records::cluster_map::{ClusterMap, GroupState, Pins, Planned};
 use replication::{CallError, GroupId, Network};
 use serde_json::{Value, json};
-use shards::wal::FeatureLevel;
 
-pub(super) async fn read(network: &Network, node: &dyn Node) -> Result<Pins, CallError> {
-    if node.feature_level() < FeatureLevel::V4 {
-        Ok(Pins::new())
-    } else {
-        Operation::ReadPins.send(network, GroupId::FIRST).await
-    }
+pub(super) async fn read(network: &Network) -> Result<Pins, CallError> {
+    Operation::ReadPins.send(network, GroupId::FIRST).await
 }
 
 /// Pins a partition and starts to move it, or without a group, unpins it.
 pub(crate) async fn set(
     network: &Network,
-    node: &dyn Node,
     partition: u16,
     group: Option<String>,
 ) -> Result<Value, CallError> {
-    node.feature_level()
-        .require(FeatureLevel::V4, "pinning a partition")
-        .map_err(|error| CallError::Refused(error.to_string()))?;
     let pins: Pins = Operation::Pin { partition, group }
         .send(network, GroupId::FIRST)
         .await?;

@@ -157,12 +157,6 @@ impl Replacement {
                 "This includes all {contents}: {counters} will repeat{exception}."
             ));
         }
-        if self.has_data && SINGLE_STORES.iter().any(|(store, ..)| is_lost(store)) {
-            warnings.push(
-                "Below feature level 6, their history stays only in the backup, unless the restore \
-                 used that flag.".into()
-            );
-        }
         if lost == GroupId::FIRST {
             warnings.push(
                 "Users, namespaces and functions come from the other groups. Changes that they had \

@@ -17,6 +17,7 @@ use crate::net::connection::{Connection, Modes, Names};
 use crate::psync::replica::{FailoverState, Stage};
 use crate::shared_state::SharedState;
 use auth::LoginToken;
+use config::baseline::RuntimeChange;
 use netio::FdChannel;
 use serde::{Deserialize, Serialize};
 use shards::Db;
@@ -51,7 +52,7 @@ pub struct HotRestart {
 }
 
 /// Messages between the old and the new process, in protocol order.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Serialize, Deserialize)]
 pub enum RestartMessage {
     /// From the launcher: the new process has started.
     Launched {
@@ -65,6 +66,9 @@ pub enum RestartMessage {
     },
     /// Carries a listening socket.
     Listener,
+    /// Carries the temporary file through which the data passes, if memory has no room for two
+    /// copies.
+    Spool,
     /// All listeners were sent. Carries a connection to the old server if keys must be replicated
     /// from it.
     Begin,
@@ -83,6 +87,10 @@ pub enum RestartMessage {
     Ended {
         /// Its final replication offset.
         said: u64,
+        /// The settings that were changed at run time. Refusing a message without them would lose
+        /// the data of a server that has already stopped.
+        #[serde(default)]
+        settings: Vec<RuntimeChange>,
     },
     /// The new server is accepting clients.
     Serving {

@@ -20,8 +20,7 @@ impl Default for ForkSignal {
 }
 
 impl ReplicaSet {
-    /// Adopts the leader's fork time. A leader of an older release has no profile, and changes
-    /// nothing.
+    /// Adopts the leader's fork time.
     pub(crate) fn inherit_fork(&self, catalog: &SharedCatalog) {
         let status = self.raft().status();
         let Some(leader) = status.leader.filter(|leader| *leader != status.id) else {

@@ -15,6 +15,7 @@ use netio::{ConnId, MonotonicNs};
 use shards::Slot;
 use shards::command::properties::{Action, properties_of};
 use shards::command::{COMMANDS_BY_NUMBER, keys_of};
+use shards::wal::FeatureLevel;
 use std::borrow::Cow;
 use wire::Redirect;
 
@@ -22,6 +23,9 @@ use wire::Redirect;
 /// a leader that has lost its quorum can refuse them instead of leaving their outcome unknown.
 const CONFIRMED_NS: u64 = 200_000_000;
 
+/// Why a member serves nothing while it [has an outdated level](ReplicaSet::has_outdated_level).
+pub(crate) const OUTDATED_LEVEL: &str = "the feature level is too low for this release; if that \
+    lasts, run `corewheel cluster finalize-upgrade`";
 const NO_LEADER: &str = "CLUSTERDOWN no leader: an election is in progress, or this node cannot \
     reach a majority of the replica set";
 const FOLLOWER: &str =
@@ -71,6 +75,14 @@ pub(crate) enum Refusal {
     NotLeader(&'static str),
 }
 
+impl ReplicaSet {
+    /// Whether the data is at a lower feature level than this build serves. A leader of this build
+    /// raises it, but one of the previous release waits for `finalize-upgrade`.
+    pub(crate) fn has_outdated_level(&self) -> bool {
+        self.raft().feature_level().get() < FeatureLevel::OLDEST
+    }
+}
+
 impl Member {
     /// Sets the gate for this iteration. Returns whether the clients that it has held must try
     /// again.
@@ -82,7 +94,7 @@ impl Member {
     ) -> bool {
         let gate = match self.role {
             _ if matches!(self.transition, Some(Transition::Promote)) => Gate::Hold,
-            Role::Leader if awaits_map => Gate::Hold,
+            Role::Leader if awaits_map || set.has_outdated_level() => Gate::Hold,
             Role::Leader => match (self.has_lease(set, now), self.uses_read_index) {
                 (true, false) => Gate::Open,
                 (true, true) => Gate::Confirm,
@@ -97,6 +109,7 @@ impl Member {
             },
             Role::Draining
                 if matches!(self.transition, Some(Transition::Digest(..)))
+                    && !set.has_outdated_level()
                     && !self.uses_read_index
                     && self.has_lease(set, now) =>
             {
@@ -241,6 +254,9 @@ impl Member {
             // A new member shows nothing before it has the replica set's users.
             let is_unusable =
                 self.is_loading() || self.is_demoting() || self.definitions_version == 0;
+            if !is_unusable && set.has_outdated_level() {
+                return Some(Refusal::Error(format!("LOADING {OUTDATED_LEVEL}").into()));
+            }
             if is_unusable
                 || !set.link.get().is_some_and(|(handle, clock)| {
                     clock.is_some_and(|now_ns| handle.is_stale(now_ns))

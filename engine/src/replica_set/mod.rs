@@ -23,7 +23,7 @@ mod wait;
 pub(crate) use access::{Access, sets_replicated_setting};
 pub(crate) use context::Context;
 pub(crate) use follower::Replay;
-pub(crate) use gate::{Client, Refusal};
+pub(crate) use gate::{Client, OUTDATED_LEVEL, Refusal};
 pub(crate) use member::Member;
 pub use persistence::raft_log::{ApplyError, LogCodec, StandaloneWal};
 pub(crate) use roles::{Clients, Step};

@@ -8,11 +8,11 @@ use crate::scripting::host::{Listener, ScriptCache};
 use base::request::Request;
 use base::slot_map::CoreId;
 use persistence::wal::buffer::{COMMAND_BYTES_MAX, TOO_LARGE, WalBuffer};
-use scripts::{Library, Restore, Runtime};
+use scripts::{Restore, Runtime};
 use shards::Shard;
 use shards::command::properties::{Action, LibraryAction, properties_of};
 use shards::rdb::decode_functions;
-use shards::wal::{FeatureLevel, Lsn};
+use shards::wal::Lsn;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use wire::{Reply, ServerError};
@@ -275,23 +275,6 @@ impl Change<'_> {
             }
             other => unreachable!("{other:?} changes no library"),
         }
-    }
-
-    /// Refuses a library that an older member could not load.
-    pub(crate) fn check_level(&self, level: FeatureLevel) -> Result<(), Vec<u8>> {
-        let adds_wasm = match self {
-            Change::Load { code, .. } => Library::is_wasm(code),
-            Change::Restore { codes, .. } => codes.iter().any(|code| Library::is_wasm(code)),
-            Change::Delete { .. } | Change::Flush => false,
-        };
-        let needed = if adds_wasm {
-            FeatureLevel::V4
-        } else {
-            FeatureLevel::OLDEST
-        };
-        level
-            .require(needed, "a WebAssembly library")
-            .map_err(|error| error.to_string().into_bytes())
     }
 
     /// The size of the sources that it adds.

@@ -103,11 +103,7 @@ impl Definitions {
         let mut records = self.users.records(except.map(|other| &*other.users));
         records.extend(namespace_records(&self.settings.namespaces));
         records.extend(self.catalog.records());
-        records.extend(
-            self.catalog
-                .fork()
-                .records(self.level.unwrap_or(FeatureLevel::LATEST)),
-        );
+        records.extend(self.catalog.fork().records());
         if self.is_replicated {
             records.extend(replicated::setting_records(&self.settings));
         }

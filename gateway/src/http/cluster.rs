@@ -42,7 +42,7 @@ pub(super) struct Recovery {
     /// This node's ID. Without it, nothing changes and the response lists what may be lost.
     confirm: Option<String>,
     /// Whether revisions, fencing tokens and job IDs continue from this node's, and so repeat.
-    /// Default: only below feature level 6.
+    /// Default: false.
     keep_counters: Option<bool>,
 }
 

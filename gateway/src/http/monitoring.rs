@@ -33,11 +33,9 @@ struct MetricsSample {
     /// The end of the interval, in Unix milliseconds.
     time_ms: u64,
     /// The time that the sample covers.
-    #[serde(default = "interval_ms_default")]
     interval_ms: u64,
     commands_per_s: f64,
     /// The number of reads behind `hit_rate`.
-    #[serde(default)]
     reads: u64,
     /// Fraction of reads that found their key; null without reads.
     hit_rate: Option<f64>,
@@ -50,11 +48,6 @@ struct MetricsSample {
     p999_ns: Option<u64>,
     /// Fraction of time that each core was busy.
     core_load: Vec<f64>,
-}
-
-/// For a node of an earlier release.
-fn interval_ms_default() -> u64 {
-    5000
 }
 
 /// Recent metrics and the memory forecast.

@@ -88,19 +88,15 @@ impl Command {
             .flag("KEEPLEASE", request.ignore_lease)
     }
 
-    pub(super) fn delete(self, request: &DeleteRangeRequest, is_paged: bool) -> Command {
-        let is_paged = is_paged && request.prev_kv && !request.range_end.is_empty();
+    pub(super) fn delete(self, request: &DeleteRangeRequest) -> Command {
+        let is_paged = request.prev_kv && !request.range_end.is_empty();
         self.keys(&request.key, &request.range_end)
             .flag("PREV", request.prev_kv)
             .flag("PAGED", is_paged)
     }
 
     /// The protobuf decoder has already limited the depth of `request`.
-    pub(super) fn txn(
-        mut self,
-        request: &TxnRequest,
-        is_paged: bool,
-    ) -> Result<Command, PoolError> {
+    pub(super) fn txn(mut self, request: &TxnRequest) -> Result<Command, PoolError> {
         for (index, compare) in request.compare.iter().enumerate() {
             self = self
                 .arg(if index == 0 { "IF" } else { "AND" })
@@ -110,14 +106,10 @@ impl Command {
             self = self.flag(keyword, !operations.is_empty());
             for operation in operations {
                 self = match &operation.request {
-                    Some(Request::RequestRange(range)) => self.arg("RANGE").range(range, is_paged),
+                    Some(Request::RequestRange(range)) => self.arg("RANGE").range(range, true),
                     Some(Request::RequestPut(put)) => self.arg("PUT").put(put),
-                    Some(Request::RequestDeleteRange(delete)) => {
-                        self.arg("DEL").delete(delete, is_paged)
-                    }
-                    Some(Request::RequestTxn(txn)) => {
-                        self.arg("TXN").txn(txn, is_paged)?.arg("END")
-                    }
+                    Some(Request::RequestDeleteRange(delete)) => self.arg("DEL").delete(delete),
+                    Some(Request::RequestTxn(txn)) => self.arg("TXN").txn(txn)?.arg("END"),
                     None => {
                         return Err(PoolError::Refused(
                             "NOKEY empty operation in a transaction".to_owned(),

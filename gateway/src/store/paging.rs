@@ -32,11 +32,8 @@ impl Store {
         // The server pages other ranges unasked.
         let is_ordered =
             request.sort_target() != SortTarget::Key || request.sort_order() == SortOrder::Descend;
-        let page = self
-            .send_paged(true, |is_paged| {
-                Ok(Command::new("KV.RANGE").range(&request, is_paged && is_ordered))
-            })
-            .await?;
+        let command = Command::new("KV.RANGE").range(&request, is_ordered);
+        let page = self.send(command, true).await?;
         let RangePage {
             mut response,
             cursor,
@@ -57,11 +54,8 @@ impl Store {
         &self,
         request: pb::DeleteRangeRequest,
     ) -> Result<pb::DeleteRangeResponse, PoolError> {
-        let reply = self
-            .send_paged(false, |is_paged| {
-                Ok(Command::new("KV.DEL").delete(&request, is_paged))
-            })
-            .await?;
+        let command = Command::new("KV.DEL").delete(&request);
+        let reply = self.send(command, false).await?;
         let mut response = FromReply::from_reply(reply)?;
         if lacks_previous(&request, &response) {
             Box::pin(self.read_previous(&request, &mut response, &mut Allowance(RESULT_BYTES_MAX)))
@@ -73,11 +67,8 @@ impl Store {
     pub(crate) async fn txn(&self, request: pb::TxnRequest) -> Result<pb::TxnResponse, PoolError> {
         let is_read_only = command::is_read_only(&request);
         let name = if is_read_only { "KV.TXN_RO" } else { "KV.TXN" };
-        let reply = self
-            .send_paged(is_read_only, |is_paged| {
-                Command::new(name).txn(&request, is_paged)
-            })
-            .await?;
+        let command = Command::new(name).txn(&request)?;
+        let reply = self.send(command, is_read_only).await?;
         let mut cursors = Vec::new();
         let mut response = reply::txn(&request, reply, &mut cursors)?;
         let mut cursors = cursors.into_iter();
@@ -109,23 +100,6 @@ impl Store {
             }
         }
         Ok(response)
-    }
-
-    /// Sends `command(true)`, which may use `PAGED`. During an upgrade, the leader may not know
-    /// that option yet.
-    async fn send_paged(
-        &self,
-        is_idempotent: bool,
-        command: impl Fn(bool) -> Result<Command, PoolError>,
-    ) -> Result<Value, PoolError> {
-        const PAGED_IS_UNKNOWN: ServerError<'_> =
-            ServerError::UnexpectedArgument { argument: "PAGED" };
-        match self.send(command(true)?, is_idempotent).await {
-            Err(error) if error.server_error() == Some(PAGED_IS_UNKNOWN) => {
-                self.send(command(false)?, is_idempotent).await
-            }
-            result => result,
-        }
     }
 
     /// Adds the pages from `cursor` on to the first one.

@@ -30,9 +30,9 @@ spec:
               type: object
               required: [version]
               x-kubernetes-validations:
-                - rule: "!self.version.startsWith('0.1.')"
+                - rule: "!self.version.startsWith('0.1.') && !self.version.startsWith('0.2.')"
                   fieldPath: .version
-                  message: must be 0.2.0 or later, because older members do not report whether they have caught up
+                  message: must be 0.3.0 or later, because this operator cannot manage earlier releases
                 - rule: "!has(self.restore) || has(oldSelf.restore) && self.restore == oldSelf.restore"
                   fieldPath: .restore
                   message: can only be set when the resource is created

@@ -21,7 +21,6 @@ for host in "$@" ""; do
 done
 
 if [ "$SHARDED" = true ]; then
-    # Before 0.3.0, the HTTP API backs up only one group.
     corewheel cluster backup --host "$host" --password-file $password "${cli_flags[@]}"
 else
     # This fails for a store that does not exist yet.

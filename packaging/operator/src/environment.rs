@@ -59,7 +59,6 @@ fn settings(cluster: &Cluster) -> BTreeMap<String, String> {
     set("peer-secret-file", "/run/secrets/peers/peer-secret");
     set("peer-listen", &format!("0.0.0.0:{PEER_PORT}"));
     set("peer-advertise", &cluster.peer_address("$(POD_NAME)"));
-    // 0.2.0 does not know this setting.
     if cluster.spec.replication == Replication::Async {
         set("replication", "async");
     }

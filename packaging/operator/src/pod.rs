@@ -216,9 +216,11 @@ fn probe(cluster: &Cluster, policy: &ProbePolicy, timing: &ProbeTiming) -> Probe
 
 fn restore(cluster: &Cluster, source: &Restore, group: usize) -> Container {
     let mut args = vec!["--from", &source.from, "--backup", &source.backup];
-    if source.raise_counters {
-        args.push("--raise-counters");
-    }
+    args.push(if source.raise_counters {
+        "--raise-counters"
+    } else {
+        "--keep-counters"
+    });
     if cluster.spec.encryption_secret.is_some() {
         args.push("--encryption-key-file=/run/secrets/encryption/keys");
     }

@@ -94,7 +94,7 @@ pub(crate) struct Peer {
     pub(crate) id: String,
     pub(crate) peer_address: String,
     pub(crate) health: String,
-    /// The data exceeds its limits, so it refuses to lead. 0.2.0 does not report this.
+    /// The data exceeds its limits, so it refuses to lead.
     #[serde(default)]
     pub(crate) undersized: bool,
     pub(crate) problem: Option<String>,

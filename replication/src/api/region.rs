@@ -1,5 +1,4 @@
-//! What a node advertises about its region and its reads. Older releases store these values without
-//! using them.
+//! What a node advertises about its region and its reads.
 
 use crate::NodeInfo;
 use std::time::Duration;

@@ -74,8 +74,8 @@ pub enum Problem {
     Lagging,
     /// It has yet to become a voter.
     Learner,
-    /// It runs an older release, which reports no cause.
-    CannotLead,
+    /// Never reported. It keeps the number of the next variant in peer messages.
+    Reserved,
     /// The replication shard does not run.
     ThreadStalled,
 }
@@ -100,7 +100,7 @@ impl Problem {
             Problem::DamagedSnapshot => "the snapshot is damaged and has not been replaced yet",
             Problem::Lagging => "catching up with the leader",
             Problem::Learner => "it is a learner that has yet to become a voter",
-            Problem::CannotLead => "it is loading, stopping or out of disk space",
+            Problem::Reserved => "it has an unknown problem",
             Problem::ThreadStalled => "the replication thread does not run",
         }
     }
@@ -169,7 +169,7 @@ impl Default for Diagnosis {
     }
 }
 
-/// An administrative request that only peers at feature level 4 understand.
+/// An administrative request that overrides a safeguard of the leader.
 #[derive(Clone, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub enum Intervention {
     /// Transfers leadership without waiting for running commands or uncommitted writes.

@@ -12,7 +12,6 @@ use crate::node::Node;
 use crate::runtime::{Instant, now, random, spawn};
 use crate::{CallError, GroupId};
 use rkyv::{Archive, Deserialize, Serialize};
-use shards::wal::FeatureLevel;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
@@ -145,9 +144,6 @@ fn unavailable(why: impl ToString) -> CallError {
 
 /// Answers a request on the leader of `term`.
 pub(super) async fn execute(node: &Rc<Node>, term: u64, body: &[u8]) -> Result<Vec<u8>, CallError> {
-    node.feature_level()
-        .require(FeatureLevel::V4, "a restore point")
-        .map_err(|error| CallError::Refused(error.to_string()))?;
     let take = |id| {
         node.groups
             .markers

@@ -16,8 +16,8 @@ pub(super) enum Envelope {
         group: GroupId,
         call: Call,
     },
-    /// Since feature level 4: for core 0 of the first group's leader or of the receiver's own, from
-    /// a node that has no place yet.
+    /// For core 0 of the first group's leader or of the receiver's own, from a node that has no
+    /// place yet.
     BeforeJoining {
         service: u8,
         is_for_first_group: bool,

@@ -9,7 +9,6 @@ use crate::peer::handshake::dial;
 use crate::peer::message::{FoundingPriority, Purpose};
 use crate::peer::{PeerError, within};
 use crate::{Admission, CallError, Directory, GroupId, REGISTRATION_SERVICE, Registration};
-use shards::wal::FeatureLevel;
 use std::rc::Rc;
 
 impl Node {
@@ -155,11 +154,6 @@ impl Network {
         let dialed = dial(node, &address, &name, None, Purpose::Groups).await;
         let (mut connection, _) = dialed
             .map_err(|error| CallError::Unavailable(format!("cannot reach {address}: {error}")))?;
-        if connection.level < FeatureLevel::V4 {
-            return Err(CallError::Refused(format!(
-                "{address} runs an older release; upgrade every node first"
-            )));
-        }
         let answer = within(node.bulk_timeout(), connection.call::<Answer>(envelope)).await;
         Ok(answer
             .map_err(|error| CallError::Unknown(format!("{address}: {error}")))??

@@ -89,7 +89,7 @@ pub(crate) enum Command {
     Digest {
         time_ms: u64,
     },
-    /// Since feature level 4. It changes nothing; `restore` looks for it.
+    /// It changes nothing; `restore` looks for it.
     Marker {
         id: u64,
         note: Vec<u8>,

@@ -14,7 +14,6 @@ use crate::{
     MemberId, NodeInfo,
 };
 use futures_util::future::{FutureExt, join_all};
-use shards::wal::FeatureLevel;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::atomic::Ordering::SeqCst;
@@ -153,9 +152,6 @@ impl Node {
         let (mut connection, _) = dial_member(self, leader, Purpose::Calls)
             .await
             .map_err(|_| AdminError::NoLeader)?;
-        if call.level() > connection.level {
-            return refuse("the leader runs an older release, which does not support this request");
-        }
         let died = self
             .changed
             .wait_until(|| self.health(leader) == Health::Dead)
@@ -550,12 +546,6 @@ impl Leader<'_> {
     async fn reset_clock(&self) -> Outcome<MemberId> {
         let node = self.node;
         let is_requested = &self.node.shared.health_signals.resets_clock;
-        if node.feature_level() < FeatureLevel::V4 {
-            return refuse(
-                "older releases cannot replay a clock reset; run `corewheel cluster \
-                 finalize-upgrade` first",
-            );
-        }
         if !node.is_clock_confirmed() {
             return refuse(
                 "the leader's system clock is far from those of the other voters; correct it first",

@@ -19,14 +19,9 @@ use std::sync::Arc;
 /// A hop count with which an administrative request is not forwarded to another leader.
 const NO_FORWARDING: u8 = u8::MAX;
 
-/// A peer's last answer to a request for its profile. It outlasts the peer's failure.
-enum Reported {
-    Profile(Arc<Profile>),
-    OlderRelease,
-}
-
+/// Each peer's last answer to a request for its profile. It outlasts the peer's failure.
 #[derive(Default)]
-pub(super) struct PeerProfiles(RefCell<BTreeMap<MemberId, Reported>>);
+pub(super) struct PeerProfiles(RefCell<BTreeMap<MemberId, Arc<Profile>>>);
 
 impl Node {
     /// Transfers leadership whenever this node leads and is undersized, and a larger voter can
@@ -81,19 +76,13 @@ impl Node {
     /// The voters that `id` can be compared with.
     pub(super) fn voters_except(&self, id: MemberId) -> BTreeMap<MemberId, Voter> {
         let membership = self.membership();
-        let is_older = |other: MemberId| {
-            matches!(
-                self.profiles.0.borrow().get(&other),
-                Some(Reported::OlderRelease)
-            )
-        };
         let others = membership
             .voters
             .last()
             .into_iter()
             .flatten()
             .copied()
-            .filter(|&other| other != id && !is_older(other) && !self.is_witness(other));
+            .filter(|&other| other != id && !self.is_witness(other));
         others
             .map(|other| {
                 (
@@ -126,22 +115,17 @@ impl Node {
         if id == self.id {
             return lock(&self.shared.health_signals.profile).clone();
         }
-        match self.profiles.0.borrow().get(&id)? {
-            Reported::Profile(profile) => Some(profile.clone()),
-            Reported::OlderRelease => None,
-        }
+        self.profiles.0.borrow().get(&id).cloned()
     }
 
     pub(super) fn learn_profile(&self, id: MemberId, reply: Result<Reply, PeerError>) {
-        let reported = match reply {
-            Ok(Reply::Profile(Some(profile))) => Reported::Profile(profile.into()),
-            Err(PeerError::OlderRelease) => Reported::OlderRelease,
+        let Ok(Reply::Profile(Some(profile))) = reply else {
             // The peer is starting, or the ping that went with the request reports the error.
-            _ => return,
+            return;
         };
         let membership = self.membership();
         let mut profiles = self.profiles.0.borrow_mut();
-        profiles.insert(id, reported);
+        profiles.insert(id, profile.into());
         profiles.retain(|id, _| membership.nodes.contains_key(id));
     }
 }

@@ -98,7 +98,7 @@ impl Node {
                     .observed(id)
                     .is_some_and(|observed| observed.error.is_some())
         };
-        // An older release does not report its clock.
+        // A member whose round trips are all too slow has no reading.
         let agrees = |id| {
             has_answered(id)
                 && self

@@ -455,13 +455,11 @@ impl Node {
     /// The handshake makes the member drop its connections with this ID at any other address.
     async fn ask_member(&self, id: MemberId) -> Result<Answer, PeerError> {
         let (mut connection, _) = dial_member(self, id, Purpose::Calls).await?;
-        let has_lease = Call::ReadIndex.level() <= connection.level
-            && matches!(
-                connection.call(&Call::ReadIndex).await?,
-                Reply::ReadIndex(Some(_))
-            );
-        // A pre-vote changes nothing, and every release answers it with its term and the end of its
-        // log.
+        let has_lease = matches!(
+            connection.call(&Call::ReadIndex).await?,
+            Reply::ReadIndex(Some(_))
+        );
+        // A pre-vote changes nothing, and its answer has the member's term and last position.
         let vote = Vote {
             term: self.vote().term,
             candidate: self.id,

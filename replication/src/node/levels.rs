@@ -17,7 +17,7 @@ pub(crate) struct KnownLevels {
 impl Default for KnownLevels {
     fn default() -> KnownLevels {
         let in_use = SharedLevel::default();
-        in_use.set(FeatureLevel::OLDEST);
+        in_use.set(FeatureLevel::V3);
         KnownLevels {
             in_use,
             peers: Mutex::default(),
@@ -42,7 +42,7 @@ impl Node {
 
 impl Handle {
     /// The level in use, which the engine sets as it commits or replays a change. It starts at
-    /// [`FeatureLevel::OLDEST`].
+    /// [`FeatureLevel::V3`], which has no record.
     pub fn feature_level(&self) -> &SharedLevel {
         &self.shared.levels.in_use
     }

@@ -18,7 +18,7 @@ use std::time::Duration;
 #[derive(Clone)]
 pub(super) struct Observed {
     pub(super) progress: Progress,
-    /// `None` for an older release.
+    /// `None` until it has answered.
     pub(super) condition: Option<Condition>,
     pub(super) clock: Option<PeerClock>,
     pub(super) has_answered: bool,
@@ -170,25 +170,16 @@ impl Peer {
                 node.learn_copy(id, report).await;
             }
         };
-        let examined = async {
-            match self.link.call(Call::Examine).await {
-                Err(PeerError::OlderRelease) => self.link.call(Call::Ping).await,
-                reply => reply,
-            }
-        };
+        let examined = async { self.link.call(Call::Examine).await };
         let ((), reply) = join(copy, examined).await;
         node.raise_member_watermark(id, node.leadership.matched(id).min(node.log.state().commit));
         node.learn_profile(id, profile.await);
         let (progress, condition, was_removed) = match reply {
-            Ok(Reply::Pong {
-                progress,
-                you_were_removed,
-            }) => (progress, None, you_were_removed),
             Ok(Reply::Examined {
                 progress,
                 you_were_removed,
                 condition,
-            }) => (progress, Some(*condition), you_were_removed),
+            }) => (progress, *condition, you_were_removed),
             other => {
                 return self.note_error(node, id, other.err().unwrap_or(PeerError::Unexpected));
             }
@@ -199,14 +190,12 @@ impl Peer {
         let observed = &mut *self.observed.borrow_mut();
         // The longer the round trip, the less it says about the clock.
         let is_precise = now() - sent <= node.supervision().clock_skew / 2;
-        let clock = condition.and_then(|condition| {
-            is_precise
-                .then(|| PeerClock::new(condition.wall_ms, sent))
-                .or(observed.clock)
-        });
+        let clock = is_precise
+            .then(|| PeerClock::new(condition.wall_ms, sent))
+            .or(observed.clock);
         *observed = Observed {
             progress,
-            condition,
+            condition: Some(condition),
             clock,
             has_answered: true,
             answered: now(),

@@ -218,13 +218,8 @@ impl Node {
 
     /// What the leader had committed when it last answered a ping.
     fn leader_commit(&self) -> Option<u64> {
-        let leader = self
-            .peers
-            .observed(self.leader()?)
-            .filter(|leader| leader.has_answered)?;
-        let was_serving = leader
-            .condition
-            .is_none_or(|condition| condition.serving_term.is_some());
+        let leader = self.peers.observed(self.leader()?)?;
+        let was_serving = leader.condition?.serving_term.is_some();
         was_serving.then(|| {
             leader
                 .progress
@@ -287,13 +282,10 @@ impl Node {
         let Some(observed) = self.peers.observed(id) else {
             return self.supervisor.problem.get().filter(|_| id == self.id);
         };
-        let reported = match observed.condition {
-            _ if !observed.has_answered || !self.is_reachable(id) => None,
-            Some(condition) => condition
-                .problem
-                .filter(|&problem| problem != Problem::Learner),
-            None => (!observed.progress.can_lead).then_some(Problem::CannotLead),
-        };
+        let reported = observed
+            .condition
+            .and_then(|condition| condition.problem)
+            .filter(|&problem| problem != Problem::Learner && self.is_reachable(id));
         reported.or_else(|| self.awaits_promotion(id).then_some(Problem::Learner))
     }
 
@@ -401,8 +393,8 @@ impl Node {
         };
         let can_store = observed
             .condition
-            .map_or(observed.progress.can_lead, |condition| condition.can_store);
-        observed.has_answered && self.is_reachable(id) && can_store
+            .is_some_and(|condition| condition.can_store);
+        self.is_reachable(id) && can_store
     }
 
     /// Why it is not safe to restart another member.

@@ -10,7 +10,6 @@ use crate::log::record::ClusterId;
 use crate::peer::evidence::Commit;
 use crate::{GroupId, LOG_DIR, MEMBERS_MAX, MemberId};
 use rkyv::{Archive, Deserialize, Serialize};
-use shards::wal::FeatureLevel;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
@@ -138,7 +137,7 @@ impl Node {
         let mut has_failed = false;
         loop {
             self.pause(self.config.timeouts.suspect).await;
-            if self.feature_level() < FeatureLevel::V6 || *self.watermarks.0.borrow() == saved {
+            if *self.watermarks.0.borrow() == saved {
                 continue;
             }
             let marks = self.watermarks.0.borrow().clone();

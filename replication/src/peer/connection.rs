@@ -6,7 +6,6 @@ use super::layers::{Checksummed, Frame, Stack, compression};
 use crate::encoding::Encoding;
 use crate::log::record::ClusterId;
 use crate::{BROADCAST_BYTES_MAX, CALL_BYTES_MAX, MemberId};
-use shards::wal::FeatureLevel;
 use std::sync::Arc;
 
 /// The limit until a peer has sent one valid frame.
@@ -77,9 +76,6 @@ impl Writer {
 pub(crate) struct Connection {
     pub(crate) reader: Reader,
     pub(crate) writer: Writer,
-    /// The highest feature level of the other node. A message of a higher level must not be sent to
-    /// it.
-    pub(crate) level: FeatureLevel,
     /// The replica set and ID of the node that was dialed, if it stated both.
     pub(crate) peer: Option<(ClusterId, MemberId)>,
     /// That node had yet to found or join a replica set, so only a later handshake can state it.
@@ -97,7 +93,6 @@ impl Connection {
                 stack,
                 sends_credentials: false,
             },
-            level: FeatureLevel::OLDEST,
             peer: None,
             is_peer_joining: false,
         }

@@ -1,8 +1,7 @@
 //! What a node sends in the handshake, so that the receiver can find out whether its data directory
 //! is a copy.
 //!
-//! It follows the offer of compression, where older releases ignore it: `FE`, `CWSEEN`, a 32-bit
-//! length and an rkyv message.
+//! It follows the offer of compression: `FE`, `CWSEEN`, a 32-bit length and an rkyv message.
 
 use crate::MemberId;
 use crate::encoding::Encoding;
@@ -60,7 +59,7 @@ impl Evidence {
         [MAGIC, &(body.len() as u32).to_le_bytes(), &body].concat()
     }
 
-    /// Returns `None` if `bytes` do not start with evidence, as from an older release.
+    /// Returns `None` if `bytes` do not start with evidence.
     pub(super) fn parse(bytes: &[u8]) -> Option<Evidence> {
         let (length, rest) = bytes.strip_prefix(MAGIC)?.split_first_chunk()?;
         Evidence::decode(rest.get(..u32::from_le_bytes(*length) as usize)?)

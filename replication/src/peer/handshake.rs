@@ -13,6 +13,7 @@ use crate::encoding::Encoding;
 use crate::log::record::display_cluster;
 use crate::node::Node;
 use crate::platform::Socket;
+use shards::wal::FeatureLevel;
 
 /// A handshake message, with what preceded it in its frame.
 struct Received<T> {
@@ -41,6 +42,14 @@ pub(crate) async fn dial(
     node.weigh(answer.evidence);
     let welcome = answer.message.map_err(PeerError::Refused)?;
     check_levels(node, answer.levels, &welcome.info.peer_address).map_err(PeerError::Refused)?;
+    // A tunnel goes to a leader, which has replayed its record. This node's gateway and SQL process
+    // would use features that the leader's level lacks.
+    if purpose == Purpose::Tunnel {
+        let level = answer.levels.lowest;
+        level
+            .require(FeatureLevel::OLDEST, "forwarding a request")
+            .map_err(|error| PeerError::Refused(error.to_string()))?;
+    }
     let budget = node.shared.links.sync_budget();
     connection.add_layers(
         budget.filter(|_| purpose == Purpose::Snapshot),
@@ -58,8 +67,8 @@ pub(crate) async fn dial(
 
 /// Whether another process at `address` has this node's ID.
 pub(crate) async fn has_same_id(node: &Node, address: &str) -> bool {
-    // With this purpose, every release answers without learning the caller's address, even after
-    // the caller's forced recovery.
+    // With this purpose, the node answers without learning the caller's address, even after the
+    // caller's forced recovery.
     let Ok((_, answer)) = send_hello(node, address, address, None, Purpose::Groups).await else {
         return false;
     };
@@ -91,9 +100,8 @@ async fn send_hello(
         preface: &[],
     };
     let dialed = node.credentials.dial(&*node.platform, destination, hello);
-    let (mut connection, answer) = within(node.call_timeout(), Box::pin(dialed)).await?;
-    let answer = decode(node, &mut connection, &answer)?;
-    Ok((connection, answer))
+    let (connection, answer) = within(node.call_timeout(), Box::pin(dialed)).await?;
+    Ok((connection, decode(node, &answer)?))
 }
 
 pub(crate) async fn dial_member(
@@ -118,17 +126,12 @@ fn encode(node: &Node, evidence: &Evidence, message: &impl Encoding) -> Vec<u8> 
     message.encode(prefix)
 }
 
-fn decode<T: Encoding>(
-    node: &Node,
-    connection: &mut Connection,
-    frame: &[u8],
-) -> Result<Received<T>, PeerError> {
-    let levels = Levels::of_frame(frame);
-    connection.level = levels.highest;
+fn decode<T: Encoding>(node: &Node, frame: &[u8]) -> Result<Received<T>, PeerError> {
     Ok(Received {
         message: T::decode(frame).ok_or(PeerError::Malformed("invalid message"))?,
-        levels,
+        levels: Levels::of_frame(frame),
         compresses: compression::is_agreed(node.config.node.region(), Levels::rest(frame)),
+        // A release that sends none must get as far as `check_levels`, which names the cause.
         evidence: Evidence::parse(compression::after_offer(Levels::rest(frame)))
             .unwrap_or_default(),
     })
@@ -205,7 +208,7 @@ pub(super) async fn accept(
         levels,
         compresses,
         evidence,
-    } = decode::<Hello>(node, &mut connection, &first)?;
+    } = decode::<Hello>(node, &first)?;
     // This must have the caller's previous address.
     let own_evidence = node.evidence_for(hello.purpose, hello.to.map(|_| hello.from));
     let mut admitted =

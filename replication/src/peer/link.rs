@@ -11,7 +11,6 @@ use crate::node::Node;
 use crate::node::leadership::Stamp;
 use crate::runtime::{Signal, now, race, spawn};
 use futures_util::FutureExt;
-use shards::wal::FeatureLevel;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::future::pending;
@@ -102,7 +101,7 @@ impl Session {
     ) -> Result<(), PeerError> {
         let (mut connection, welcome) =
             dial_member(&self.node, self.target, Purpose::Calls).await?;
-        let (mut outbox, lane_failure) = if self.has_lanes && connection.level >= FeatureLevel::V6 {
+        let (mut outbox, lane_failure) = if self.has_lanes {
             let (outbox, failure) = Outbox::open(&self.node, self.target, &mut connection).await?;
             (Some(outbox), failure)
         } else {
@@ -111,7 +110,6 @@ impl Session {
         let Connection {
             mut reader,
             mut writer,
-            level,
             ..
         } = connection;
         let waiting_since = Cell::new(now());
@@ -121,10 +119,6 @@ impl Session {
             } else {
                 calls.recv().await
             } {
-                if call.level() > level {
-                    let _ = responder.send(Err(PeerError::OlderRelease));
-                    continue;
-                }
                 if self.sent.borrow().is_empty() {
                     waiting_since.set(now());
                 }

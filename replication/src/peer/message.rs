@@ -1,5 +1,5 @@
 //! Peer messages. Their layouts are fixed. A new call or reply is a last variant that leaves the
-//! enum's size unchanged, and [`Call::level`] keeps it from older peers.
+//! enum's size unchanged, and is sent only once its feature level is in use.
 
 use crate::log::record::{Body, ClusterId, Entry, Position, StoredSnapshot, Vote};
 use crate::node::asynchronous::CopyReport;
@@ -9,7 +9,6 @@ use crate::{
     Profile,
 };
 use rkyv::{Archive, Deserialize, Serialize};
-use shards::wal::FeatureLevel;
 use std::rc::Rc;
 
 /// Terms and indexes above this are malformed, which keeps arithmetic on them from overflowing.
@@ -26,7 +25,7 @@ pub(crate) enum Purpose {
     Tunnel,
     /// Calls from another group of a sharded cluster, one at a time.
     Groups,
-    /// Since feature level 4: a link from an independent cluster.
+    /// A link from an independent cluster.
     Region,
 }
 
@@ -130,7 +129,8 @@ pub(crate) enum Call {
         to: MemberId,
         last: Position,
     },
-    Ping,
+    /// Never sent. It keeps the numbers of the variants after it.
+    Reserved,
     Digest {
         index: u64,
     },
@@ -162,23 +162,6 @@ pub(crate) enum Call {
 }
 
 impl Call {
-    /// The lowest feature level whose builds understand the call.
-    pub(crate) fn level(&self) -> FeatureLevel {
-        match self {
-            Call::Append(_) | Call::Heartbeat(_) | Call::Vote(_) | Call::Transfer { .. } => {
-                FeatureLevel::V3
-            }
-            Call::Ping | Call::Digest { .. } | Call::Broadcast(_) | Call::Admin { .. } => {
-                FeatureLevel::V3
-            }
-            Call::Examine | Call::Intervene { .. } | Call::ReadIndex | Call::Silences => {
-                FeatureLevel::V4
-            }
-            Call::Profile | Call::Copy { .. } | Call::Subscribe(_) => FeatureLevel::V6,
-            Call::OpenLanes(_) | Call::AppendOnLane(_) => FeatureLevel::V6,
-        }
-    }
-
     /// Checks what openraft would assert.
     pub(crate) fn is_valid(&self, sender: MemberId) -> bool {
         match self {
@@ -188,8 +171,11 @@ impl Call {
                 !ballot.vote.elected && is_own_vote(ballot.vote, sender, ballot.last)
             }
             Call::Transfer { from, last, .. } => from.elected && is_own_vote(*from, sender, *last),
-            Call::Ping | Call::Digest { .. } | Call::Broadcast(_) | Call::Admin { .. } => true,
-            Call::Examine
+            Call::Reserved
+            | Call::Digest { .. }
+            | Call::Broadcast(_)
+            | Call::Admin { .. }
+            | Call::Examine
             | Call::Intervene { .. }
             | Call::ReadIndex
             | Call::Silences
@@ -239,10 +225,8 @@ pub(crate) enum Reply {
         granted: bool,
         last: Position,
     },
-    Pong {
-        progress: Progress,
-        you_were_removed: bool,
-    },
+    /// Never sent. It keeps the numbers of the variants after it.
+    Reserved,
     Digest(Option<Digest>),
     Admin(Result<AdminReply, AdminError>),
     Examined {
@@ -264,7 +248,7 @@ pub(crate) type Silences = Vec<(MemberId, u64)>;
 
 const _: () = assert!(
     size_of::<ArchivedCall>() == 58 && size_of::<ArchivedReply>() == 35,
-    "older peers could not decode any call"
+    "the previous release could not decode any call"
 );
 
 /// Precedes the files of a snapshot. The answer to them is the receiver's [`Vote`].

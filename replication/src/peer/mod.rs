@@ -43,8 +43,6 @@ pub(crate) enum PeerError {
         supported = greeting::VERSION
     )]
     Version(u8),
-    #[error("the other node runs an older release")]
-    OlderRelease,
     #[error("only one of the two nodes is configured with {0}")]
     Unconfigured(&'static str),
     #[error("TLS handshake failed: {0}")]

@@ -269,10 +269,7 @@ async fn answer(node: &Rc<Node>, hello: &Hello, call: Call) -> Result<Reply, Pee
             node.raft().accept_transfer(from, to, last).await;
             Reply::Done
         }
-        Call::Ping => Reply::Pong {
-            progress: node.progress(),
-            you_were_removed: node.was_removed(hello.from),
-        },
+        Call::Reserved => Reply::Reserved,
         Call::Examine => Reply::Examined {
             progress: node.progress(),
             you_were_removed: node.was_removed(hello.from),

@@ -194,10 +194,13 @@ fn evidence_is_found_after_any_offer_and_skipped_by_older_decoders() {
     };
     let parse = |frame: &[u8]| Evidence::parse(compression::after_offer(frame));
     for region in [None, Some("east")] {
-        let frame = Call::Ping.encode([compression::offer(region), evidence.prefix()].concat());
+        let frame = Call::Examine.encode([compression::offer(region), evidence.prefix()].concat());
         assert_eq!(parse(&frame).as_ref(), Some(&evidence));
-        assert_eq!(Call::decode(&frame), Some(Call::Ping));
-        assert_eq!(parse(&Call::Ping.encode(compression::offer(region))), None);
+        assert_eq!(Call::decode(&frame), Some(Call::Examine));
+        assert_eq!(
+            parse(&Call::Examine.encode(compression::offer(region))),
+            None
+        );
         for altered in mutations(&frame).filter_map(|bytes| parse(&bytes)) {
             assert_eq!(parse(&altered.prefix()), Some(altered));
         }

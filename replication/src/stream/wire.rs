@@ -1,4 +1,4 @@
-//! The protocol of the lanes' connections. It needs feature level 6.
+//! The protocol of the lanes' connections.
 //!
 //! The follower connects. After its [`LaneHello`] and the answer, the other node sends messages:
 //! raw bytes, followed by a [`Trailer`] of a fixed size.

@@ -8,10 +8,9 @@
 //! - watchers of the ranges wait before that revision;
 //! - another large delete is refused.
 
-use crate::budget::too_large;
 use crate::kv::size;
 use crate::lease;
-use store::{Context, Entry, Error, FeatureLevel, KeyRange, Result, Revision, Store, record};
+use store::{Context, Entry, Error, KeyRange, Result, Revision, Store, record};
 
 /// The key of the row, and the ID of the deadline.
 pub(crate) const PENDING: &[u8] = b"d";
@@ -151,9 +150,6 @@ impl<'a> View<'a> {
 /// Deletes a range of at least two keys in the transaction's revision. [`begin`] must follow the
 /// transaction's last operation.
 pub(crate) fn defer(ctx: &mut Context<'_>, range: &KeyRange) -> Result<()> {
-    ctx.feature_level()
-        .require(FeatureLevel::V4, "deleting it at once")
-        .map_err(|error| too_large(&format!("split it: {}", error.message)))?;
     let view = View::of(ctx)?;
     let revision = ctx.next_revision();
     if !view.hidden.is_empty() && view.revision != revision {

@@ -300,14 +300,6 @@ fn compacting_to_a_lost_revision_compacts_to_the_floor() {
 }
 
 #[test]
-fn a_store_below_level_6_is_raised_by_compaction() {
-    let mut host = host("KV.PUT a 1 => [2 nil]");
-    host.stores().level().set(store::FeatureLevel::V5);
-    raise(&mut host, 500);
-    check(&mut host, "KV.GET a REV 2 => COMPACTED 500 is the oldest");
-}
-
-#[test]
 fn locks_are_granted_in_arrival_order() {
     let mut host = host(
         "LEASE.GRANT 100 ID 10 => [1 10 100]\nLOCK.ACQUIRE m 10 => [2 m/a 2]\n\

@@ -8,7 +8,7 @@ use crate::limits::{FIELDS_MAX, NAME_BYTES_MAX};
 use crate::query::condition::Condition;
 use crate::text::language::{DEFAULT_STOP_WORDS, Language};
 use crate::text::{Analyzer, TagOptions, fold_case};
-use crate::vector::{Element, LEVEL_3_COMPONENT_MAX, VectorOptions};
+use crate::vector::{LEVEL_3_COMPONENT_MAX, VectorOptions};
 use store::{Args, Error, FeatureLevel, Result};
 
 const DEFINITION_BYTES_MAX: usize = 64 << 10;
@@ -96,24 +96,11 @@ fn marker_of(rules: FeatureLevel) -> &'static [&'static [u8]] {
 impl Schema {
     /// Parses the arguments after `FT.CREATE`.
     pub fn parse(arguments: &[&[u8]]) -> Result<Schema> {
-        Schema::parse_at(FeatureLevel::LATEST, arguments)
+        Schema::parse_with_rules(FeatureLevel::V6, arguments)
     }
 
-    /// Parses the arguments after `FT.CREATE` into a definition that every member at `level`
-    /// understands.
-    pub fn parse_at(level: FeatureLevel, arguments: &[&[u8]]) -> Result<Schema> {
-        let rules = match level >= FeatureLevel::V6 {
-            true => FeatureLevel::V6,
-            false => level.min(FeatureLevel::V4),
-        };
-        let schema = Schema::parse_with_rules(rules, arguments)?;
-        schema
-            .level_4_feature()
-            .map_or(Ok(()), |feature| level.require(FeatureLevel::V4, feature))?;
-        Ok(schema)
-    }
-
-    fn parse_with_rules(rules: FeatureLevel, arguments: &[&[u8]]) -> Result<Schema> {
+    /// Only a stored definition has earlier rules than the newest.
+    pub(crate) fn parse_with_rules(rules: FeatureLevel, arguments: &[&[u8]]) -> Result<Schema> {
         at_most(
             arguments.iter().map(|argument| argument.len()).sum(),
             DEFINITION_BYTES_MAX,
@@ -214,30 +201,6 @@ impl Schema {
             None => return unknown(args),
         }
         Ok(())
-    }
-
-    /// A part of the definition that the release of level 3 refuses.
-    fn level_4_feature(&self) -> Option<&'static str> {
-        let of_field = |field: &Field| match field.kind {
-            Kind::Geo | Kind::Shape { .. } => Some(field.kind.name()),
-            Kind::Vector(options) if options.is_vamana => Some("SVS-VAMANA"),
-            Kind::Vector(options) if options.element != Element::Float32 => {
-                Some(options.element.name())
-            }
-            _ => ["WITHSUFFIXTRIE", "INDEXEMPTY", "NOINDEX", "PHONETIC"]
-                .into_iter()
-                .find(|flag| field.has(flag)),
-        };
-        (self.is_json.then_some("ON JSON"))
-            .or((self.language != Language::NONE).then_some("LANGUAGE"))
-            .or((!self.analyzer.stop_words.words().is_empty()).then_some("STOPWORDS"))
-            .or(self.condition.as_ref().map(|_| "FILTER"))
-            .or(self.score_field.as_ref().map(|_| "SCORE_FIELD"))
-            .or(self.payload_field.as_ref().map(|_| "PAYLOAD_FIELD"))
-            .or(["NOFIELDS", "INDEXALL"]
-                .into_iter()
-                .find(|flag| self.flags.contains(flag)))
-            .or_else(|| self.fields.iter().find_map(of_field))
     }
 
     /// The definition after `FT.ALTER`, given the arguments that follow the index name.

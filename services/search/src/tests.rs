@@ -451,7 +451,7 @@ fn the_stored_definition_keeps_its_format() {
     ] {
         assert_eq!(
             Schema::decode(&stored),
-            Schema::parse_at(level, &words("i SCHEMA a TAG"))
+            Schema::parse_with_rules(level, &words("i SCHEMA a TAG"))
         );
         assert_eq!(Schema::decode(&stored).unwrap().encoded(), stored);
         assert!((0..stored.len()).all(|length| Schema::decode(&stored[..length]).is_err()));
@@ -459,68 +459,13 @@ fn the_stored_definition_keeps_its_format() {
 }
 
 #[test]
-fn level_3_refuses_what_its_release_does() {
-    let vector = "SCHEMA v VECTOR FLAT 6 TYPE FLOAT16 DIM 2 DISTANCE_METRIC L2";
-    for definition in [
-        "ON JSON SCHEMA $.a TAG",
-        "LANGUAGE english SCHEMA a TEXT",
-        "STOPWORDS 1 x SCHEMA a TEXT",
-        "SCHEMA a GEO",
-        vector,
-    ]
-    .into_iter()
-    .chain([
-        "SCHEMA a GEOSHAPE",
-        "FILTER 1 SCHEMA a TAG",
-        "SCORE_FIELD s SCHEMA a TAG",
-        "NOFIELDS SCHEMA a TAG",
-        "SCHEMA a TEXT PHONETIC dm:en",
-    ]) {
-        assert_eq!(
-            Schema::parse_at(FeatureLevel::V3, &words(&format!("i {definition}")))
-                .unwrap_err()
-                .code,
-            "UPGRADE",
-            "{definition}"
-        );
-    }
-    let shop = Fixture::shop();
-    let is_allowed = |verb, query, options| {
-        shop.plan(verb, query, options, &[0.0, 0.0])
-            .unwrap()
-            .require_level(FeatureLevel::V3)
-            .is_ok()
-    };
-    assert!(
-        FILTERS
-            .iter()
-            .all(|(query, _)| is_allowed(Verb::Search, query, ""))
-    );
-    assert!(
-        PIPELINES
-            .iter()
-            .all(|(verb, query, options, _)| is_allowed(*verb, query, options))
-    );
-    assert!(
-        ["%a%", "*a", "~a", "w'a'", "a=>{$weight: 2}"]
-            .iter()
-            .all(|query| !is_allowed(Verb::Search, query, ""))
-    );
-    assert!(
-        ["APPLY 1", "DIALECT 1", "GROUPBY 0 REDUCE TOLIST 1 @tag"]
-            .iter()
-            .all(|options| !is_allowed(Verb::Aggregate, "*", options))
-    );
-}
-
-#[test]
 fn altering_adds_fields_and_keeps_the_rules() {
     for level in [FeatureLevel::V3, FeatureLevel::V4] {
-        let schema = Schema::parse_at(level, &words("i SCHEMA a TEXT")).unwrap();
+        let schema = Schema::parse_with_rules(level, &words("i SCHEMA a TEXT")).unwrap();
         let altered = schema.alter(&words("SCHEMA ADD b TAG c NUMERIC"));
         assert_eq!(
             altered,
-            Schema::parse_at(level, &words("i SCHEMA a TEXT b TAG c NUMERIC"))
+            Schema::parse_with_rules(level, &words("i SCHEMA a TEXT b TAG c NUMERIC"))
         );
         for invalid in [
             "SCHEMA ADD a TAG",
@@ -572,7 +517,7 @@ fn huge_components_are_indexed_from_level_4() {
         (FeatureLevel::V3, "1 small d=1"),
         (FeatureLevel::V4, "2 small d=1 huge d=inf"),
     ] {
-        let mut fixture = Fixture::of(Schema::parse_at(level, &definition).unwrap());
+        let mut fixture = Fixture::of(Schema::parse_with_rules(level, &definition).unwrap());
         fixture.put("small", &[("v", &blob(&[1.0, 0.0]))]);
         fixture.put("huge", &[("v", &blob(&[f32::MAX, f32::MIN]))]);
         fixture.settle();

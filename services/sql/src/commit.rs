@@ -15,7 +15,7 @@ use crate::timeline::Timestamp;
 use crate::validation::{self, Validation};
 use crate::{apply, home, staging};
 use store::limits::Allocation;
-use store::{Args, Context, FeatureLevel, Result, Value};
+use store::{Args, Context, Result, Value};
 
 /// `BLOCK ms registered staged`.
 const ARGS_BEFORE_OPERATIONS: usize = 4;
@@ -74,12 +74,7 @@ fn commit_without_timestamp(
 ) -> Result<Value> {
     let mut large = None;
     if staged_parts > 0 {
-        large = Some(LargeCommit::new(
-            ctx,
-            request.id,
-            request.latest,
-            operations,
-        )?);
+        large = Some(LargeCommit::new(request.id, request.latest, operations));
     }
     if let Some(other) = large_commit_in_the_way(ctx, &request, large.as_ref(), operations) {
         return Ok(other.wait_until_applied(ctx, timeout_ms));
@@ -132,8 +127,6 @@ fn commit_with_timestamp(
     staged_parts: u64,
     operations: &[Operation<'_>],
 ) -> Result<Value> {
-    ctx.feature_level()
-        .require(FeatureLevel::V4, "a distributed database")?;
     state(ctx).pending.check_capacity()?;
     staging::check_parts_and_ranges(ctx, request.id, staged_parts, operations)?;
     let validation = validation::validate(ctx, &request, operations)?;

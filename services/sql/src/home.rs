@@ -10,7 +10,7 @@ use crate::layout::{CEILING, STORES, number};
 use crate::request::Request;
 use crate::state::state;
 use crate::timeline::{TIMESTAMP_MIN, Timestamp};
-use store::{Args, Context, Error, FeatureLevel, KeyRange, Result, Store, Value};
+use store::{Args, Context, Error, KeyRange, Result, Store, Value};
 
 /// How far each reservation raises the ceiling.
 const RESERVATION: u64 = 1 << 30;
@@ -113,8 +113,6 @@ pub(crate) fn stores(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value
     let timeout_ms = timeout_ms(args)?;
     let added = list(args, STORES_MAX, store_number)?;
     if !added.is_empty() {
-        ctx.feature_level()
-            .require(FeatureLevel::V4, "a distributed database")?;
         // Such a commit has no timestamp, so it must be applied before any is issued.
         if let Some(large) = request.applying.first() {
             return Ok(large.wait_until_applied(ctx, timeout_ms));

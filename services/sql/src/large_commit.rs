@@ -14,7 +14,7 @@ use crate::operation::Operation;
 use crate::validation::Ranges;
 use std::collections::VecDeque;
 use std::sync::Arc;
-use store::{Context, FeatureLevel, KeyRange, Result, Revision, Store, Value};
+use store::{Context, KeyRange, Result, Revision, Store, Value};
 
 /// Further large commits wait, because every request examines all of them.
 pub(crate) const APPLYING_MAX: usize = 16;
@@ -28,18 +28,17 @@ pub(crate) struct LargeCommit {
     end: Revision,
     /// Whether it may have changed primary keys.
     moves_rows: bool,
-    /// Sorted and disjoint. `None` holds every key, as all commits do below feature level 4.
+    /// Sorted and disjoint. `None` holds every key.
     ranges: Option<Arc<[KeyRange]>>,
 }
 
 impl LargeCommit {
     /// `base` is the store's revision, and `operations` are those of the request that commits.
     pub(crate) fn new(
-        ctx: &Context<'_>,
         id: TransactionId,
         base: Revision,
         operations: &[Operation<'_>],
-    ) -> Result<LargeCommit> {
+    ) -> LargeCommit {
         let mut ranges = Vec::new();
         for operation in operations {
             if let Operation::Hold(start, end) = operation {
@@ -49,12 +48,8 @@ impl LargeCommit {
                 });
             }
         }
-        if !ranges.is_empty() {
-            ctx.feature_level()
-                .require(FeatureLevel::V4, "a commit that holds only its own tables")?;
-        }
         let moves_rows = !operations.contains(&Operation::Tracked);
-        Ok(LargeCommit::unfinished(id, base, ranges, moves_rows))
+        LargeCommit::unfinished(id, base, ranges, moves_rows)
     }
 
     fn unfinished(

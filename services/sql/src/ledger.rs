@@ -10,7 +10,7 @@ use crate::args::{STORES_MAX, list, store_number};
 use crate::layout::{LEDGER, create_store, number};
 use crate::state::state;
 use std::collections::BTreeMap;
-use store::{Args, Context, FeatureLevel, KeyRange, Result, Value, array};
+use store::{Args, Context, KeyRange, Result, Value, array};
 
 const COUNT_BYTES: usize = size_of::<u64>();
 
@@ -60,8 +60,6 @@ pub(crate) fn count_application(ctx: &mut Context<'_>, primary: u64) -> Result<(
 /// Adds the amounts in `[(store decided applied)...]`, with which the client writes off lost
 /// commits. Returns `[store, decided, applied, in doubt]` for each other store.
 pub(crate) fn adjust_and_list(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
-    ctx.feature_level()
-        .require(FeatureLevel::V6, "counting two-phase commits")?;
     let adjustments = list(args, STORES_MAX, |args| {
         let other = store_number(args)?;
         let decided = args.unsigned("decided")?;

@@ -68,7 +68,7 @@ impl<'a> Wanted<'a> {
     fn parse(args: &mut Args<'a>) -> Result<Wanted<'a>> {
         let mut mode = Mode::parse(args)?;
         let (target, on_conflict) = parse_policy(args)?;
-        // Below feature level 6, this is the only way to send a writer's table lock.
+        // The SQL process of 0.3.0 sends a writer's table lock so until it has seen level 6.
         if target == Target::Guard && mode == Mode::KeyShare {
             mode = Mode::RowExclusive;
         }

@@ -6,7 +6,7 @@ use crate::leases::expire_leases;
 use crate::request::Request;
 use crate::state::{load, state};
 use crate::{REPLY_BYTES, apply, large_commit};
-use store::{Args, Context, FeatureLevel, KeyRange, Result, Revision, Value};
+use store::{Args, Context, KeyRange, Result, Revision, Value};
 
 /// Nobody waits for a dropped range, so its deletion is paced to leave the core to clients.
 const DELETE_KEYS_MAX: usize = 256;
@@ -75,15 +75,13 @@ fn delete_slice(ctx: &mut Context<'_>) -> Result<()> {
     };
     let row_key = row_key.to_vec();
     let end = end.to_vec();
-    if ctx.feature_level() >= FeatureLevel::V6 {
-        if drop_revision(ctx, &row_key)? <= ctx.compacted() {
-            return discard_slice(ctx, &row_key, &end);
-        }
-        // Deleting a key moves it to the history, whose memory gives way to new data at once. That
-        // is not worth reading it from the disk. `compact` restarts this task.
-        if ctx.has_cold_keys() {
-            return Ok(());
-        }
+    if drop_revision(ctx, &row_key)? <= ctx.compacted() {
+        return discard_slice(ctx, &row_key, &end);
+    }
+    // Deleting a key moves it to the history, whose memory gives way to new data at once. That is
+    // not worth reading it from the disk. `compact` restarts this task.
+    if ctx.has_cold_keys() {
+        return Ok(());
     }
     delete_keys(ctx, &row_key, end)
 }
@@ -91,11 +89,11 @@ fn delete_slice(ctx: &mut Context<'_>) -> Result<()> {
 /// The key of a part ends with its index.
 fn delete_parts_from(ctx: &mut Context<'_>, key: &[u8]) {
     match key.split_last_chunk() {
-        Some((prefix, index)) if ctx.feature_level() >= FeatureLevel::V4 => {
+        Some((prefix, index)) => {
             let last_index = u64::from_be_bytes(*index).saturating_add(DISCARDED_PARTS_MAX - 1);
             ctx.discard_rows(key, &[prefix, &last_index.to_be_bytes()].concat());
         }
-        _ => _ = ctx.delete_row(key),
+        None => _ = ctx.delete_row(key),
     }
 }
 

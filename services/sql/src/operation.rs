@@ -8,7 +8,7 @@ use crate::layout::take_packed;
 use crate::timeline::Timestamp;
 use crate::validation::Serial;
 use store::limits::{Allocation, KEY_BYTES_MAX, VALUE_BYTES_MAX};
-use store::{Args, Error, FeatureLevel, Result};
+use store::{Args, Error, Result};
 
 const OPERATIONS_MAX: usize = 8192;
 /// The bounds of a `HOLD` are those of tables. Every request reads them while the commit lasts.
@@ -37,9 +37,7 @@ pub(crate) enum Operation<'a> {
     Tracked,
     /// The lowest timestamp that the commit may get.
     At(Timestamp),
-    /// Every store of a two-phase commit enters it in its [ledger](crate::ledger). The client sends
-    /// this from feature level 6. The store does not check that, because its group may learn the
-    /// level a moment later, and must not fail commits meanwhile.
+    /// Every store of a two-phase commit enters it in its [ledger](crate::ledger).
     Counted,
     /// How a serializable transaction is validated. It is never stored.
     Serial(Serial),
@@ -83,22 +81,13 @@ impl<'a> Operation<'a> {
 }
 
 /// Parses all remaining arguments.
-pub(crate) fn parse<'a>(args: Args<'a>) -> Result<Vec<Operation<'a>>> {
-    parse_for_level(args, FeatureLevel::LATEST)
-}
-
-/// For operations that are stored as they were sent, and that a node at `level` may have to apply.
-pub(crate) fn parse_for_level<'a>(
-    mut args: Args<'a>,
-    level: FeatureLevel,
-) -> Result<Vec<Operation<'a>>> {
+pub(crate) fn parse<'a>(mut args: Args<'a>) -> Result<Vec<Operation<'a>>> {
     let args = &mut args;
     let key = |args: &mut Args<'a>| limited(args, "key", KEY_BYTES_MAX);
     let mut operations = Vec::new();
     while !args.is_empty() && operations.len() <= OPERATIONS_MAX {
         let operation = match args.bytes("operation")? {
             b"PUTS" => {
-                level.require(FeatureLevel::V4, "packed rows")?;
                 parse_puts(args.bytes("rows")?, &mut operations)?;
                 continue;
             }

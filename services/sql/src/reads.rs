@@ -228,7 +228,7 @@ impl<'a> Staged<'a> {
 }
 
 /// `SQL.COUNT` is an estimate for the planner: it includes commits that are not yet visible or
-/// durable. With `BYTES`, from feature level 6, it estimates the size of the keys and values.
+/// durable. With `BYTES`, it estimates the size of the keys and values.
 pub(crate) fn count(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
     let mut request = Request::parse(ctx, args)?;
     request.parse_try(args);

@@ -42,7 +42,7 @@ pub(crate) fn force_stage(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<
     request.register(ctx, args)?;
     let index = args.unsigned("index")?;
     // Nothing may fail once the transaction is committed, on whichever node applies it.
-    let operations = operation::parse_for_level(*args, ctx.feature_level())?;
+    let operations = operation::parse(*args)?;
     if operations.iter().any(Operation::is_about_whole_commit) {
         return Err(Error::syntax(
             "AT, COUNTED, HOLD, MOVE and TRACKED cannot be staged",

@@ -36,7 +36,7 @@ use crate::state::state;
 use crate::timeline::Timestamp;
 use crate::{apply, ledger, staging, validation};
 use store::limits::Allocation;
-use store::{Args, Context, Error, FeatureLevel, Result, Value};
+use store::{Args, Context, Error, Result, Value};
 
 enum Step {
     /// Prepares at the primary.
@@ -89,8 +89,6 @@ impl Prepare {
 
 /// `SQL.PREPARE` is steps 1 and 4. The primary gets its operations in both.
 pub(crate) fn prepare(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
-    ctx.feature_level()
-        .require(FeatureLevel::V4, "a two-phase commit")?;
     let request = Request::parse(ctx, args)?;
     request.check_snapshot(ctx)?;
     let id = request.id;

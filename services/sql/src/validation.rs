@@ -39,8 +39,8 @@ use crate::timeline::{Timestamp, Visible};
 use store::limits::SCAN_KEYS_MAX;
 use store::{Args, Context, Error, KeyRange, Result, Revision, Value, array};
 
-/// How a serializable transaction takes part. A client states this from feature level 6. Without
-/// it, any overwriter is a conflict, and no footprint is recorded.
+/// How a serializable transaction takes part. Without it, any overwriter is a conflict, and no
+/// footprint is recorded.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Serial {
     role: Role,

@@ -48,9 +48,8 @@ pub(crate) fn locate(command: &str, args: &[&[u8]], layout: Layout) -> Result<Ta
     let sets_count = operation == "config" && option(args, 0, "STORES").is_some();
     if sets_count && !layout.can_claim {
         return Err(Error::new(
-            "UPGRADE",
-            "STORES needs feature level 4; upgrade every node, then run `corewheel cluster \
-             finalize-upgrade`",
+            "BAD_REQUEST",
+            "STORES needs a server that runs the coordinator of state machines",
         ));
     }
     let claims = sets_count

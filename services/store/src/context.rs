@@ -158,13 +158,13 @@ impl<'a> Context<'a> {
     }
 
     /// Writes versioned keys without a tag. It is faster than [`Context::put`] for new keys in
-    /// ascending order. From feature level 6, a new key that ends with its value joins a posting
-    /// list. The handler must pass an error on.
+    /// ascending order. A new key that ends with its value joins a posting list. The handler must
+    /// pass an error on.
     pub fn put_all<'p>(&mut self, pairs: impl Iterator<Item = (&'p [u8], &'p [u8])>) -> Result<()> {
         let mut ops = Vec::with_capacity(pairs.size_hint().1.unwrap_or(0));
         for (key, value) in pairs {
             self.check_size(key, KEY_BYTES_MAX, value)?;
-            let posting = Op::post(key, value).filter(|_| self.level >= FeatureLevel::V6);
+            let posting = Op::post(key, value);
             ops.push(self.log(posting.unwrap_or(Op::Put { key, value, tag: 0 })));
         }
         self.transaction.apply_all(&ops);

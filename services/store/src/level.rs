@@ -12,16 +12,18 @@ use std::sync::atomic::Ordering::SeqCst;
 pub struct FeatureLevel(pub u8);
 
 impl FeatureLevel {
-    /// The first level with replica sets. Its builds advertise no level.
+    /// The first level with replica sets. It has no record, so it is also the level of a member
+    /// that has yet to replay its own.
     pub const V3: FeatureLevel = FeatureLevel(3);
-    /// The first level that is logged and advertised.
+    /// The formats of 0.2.0.
     pub const V4: FeatureLevel = FeatureLevel(4);
     /// Adds incremental snapshots, which only servers with `disk-limit` write.
     pub const V5: FeatureLevel = FeatureLevel(5);
     /// The formats of 0.3.0.
     pub const V6: FeatureLevel = FeatureLevel(6);
-    /// The lowest level at which this build can run.
-    pub const OLDEST: FeatureLevel = FeatureLevel::V3;
+    /// The level of the previous release, and the lowest at which this build serves clients or
+    /// accepts a peer. It opens the data of lower levels, and raises them to this one.
+    pub const OLDEST: FeatureLevel = FeatureLevel::V6;
     /// The highest, which standalone servers and new clusters use.
     pub const LATEST: FeatureLevel = FeatureLevel::V6;
 

@@ -39,7 +39,7 @@ pub(crate) enum Table {
     Deadlines,
     /// Time and deadline ID.
     Schedule,
-    /// The floor of a [`Gap`], to its other revisions. Empty below [`crate::FeatureLevel::V6`].
+    /// The floor of a [`Gap`], to its other revisions.
     Gaps,
 }
 

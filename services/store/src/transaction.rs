@@ -33,8 +33,7 @@ pub(crate) enum Op<'a> {
     Purge(u64),
     SetRetention(Retention),
     Destroy,
-    /// Removes the change at this position and the version that it replaced. Needs
-    /// [`crate::FeatureLevel::V4`].
+    /// Removes the change at this position and the version that it replaced.
     Forget(&'a [u8]),
     /// Later versioned writes of the transaction get the next revision.
     EndRevision,
@@ -50,13 +49,12 @@ pub(crate) enum Op<'a> {
     Load(Entry<'a>),
     /// See [`crate::Context::unload`].
     Unload(&'a [u8]),
-    /// Notes the revisions that the transaction's base revision skips. Needs
-    /// [`crate::FeatureLevel::V6`].
+    /// Notes the revisions that the transaction's base revision skips.
     Gap(Gap),
     /// See [`crate::Context::discard`]. It is never rolled back.
     Discard(&'a [u8], &'a [u8]),
     /// A put without a tag, whose value is the last `value_len` bytes of its key. A new key is
-    /// stored as a posting. Needs [`crate::FeatureLevel::V6`].
+    /// stored as a posting.
     Post {
         key: &'a [u8],
         value_len: usize,

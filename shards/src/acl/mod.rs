@@ -290,22 +290,6 @@ impl Permissions {
             .for_each(|selector| selector.map_db_grants(&mut map));
     }
 
-    /// The root selector's databases, if a role allows others.
-    pub fn limit_on_roles(&self) -> Option<&[DbGrant]> {
-        let limit = self.root.db_grants()?;
-        let is_within = |selector: &Selector| {
-            selector
-                .db_grants()
-                .is_some_and(|grants| grants.iter().all(|grant| limit.contains(grant)))
-        };
-        (!self
-            .roles
-            .iter()
-            .flat_map(|(_, role)| role.own_selectors())
-            .all(is_within))
-        .then_some(limit)
-    }
-
     /// The root selector's rules for commands, keys, channels and databases, in that order.
     pub fn root_rules(&self) -> [Vec<u8>; 4] {
         self.root.rules()

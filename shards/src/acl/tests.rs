@@ -517,9 +517,6 @@ fn roles_apply_only_within_the_users_databases() {
             "{own}"
         );
         assert_eq!(dbs.map(|db| user.may_observe(db)), expected, "{own}");
-        assert!(
-            !user.is_all() && user.limit_on_roles().is_some() == (own != "alldbs"),
-            "{own}"
-        );
+        assert!(!user.is_all(), "{own}");
     }
 }

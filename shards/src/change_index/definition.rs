@@ -11,7 +11,7 @@ use std::sync::Arc;
 /// The version of a definition's encoding, and of the rows of the indexes that hold it.
 const FORMAT: u64 = 1;
 /// The same, followed by a list of options: each has a kind, a consumer's ID and its own bytes. It
-/// needs feature level 6, and is used only if there is an option.
+/// is used only if there is an option.
 const FORMAT_WITH_OPTIONS: u64 = 2;
 /// The kind of the option that holds a sink's [`ReadThrough`].
 const READ_THROUGH: u64 = 1;
@@ -52,7 +52,7 @@ pub enum Strategy {
     /// Each write sends the whole value, and the [last one wins](super::conflict).
     #[default]
     Values,
-    /// Expiry times and [elements](super::elements) merge by themselves. From feature level 6.
+    /// Expiry times and [elements](super::elements) merge by themselves.
     Elements,
 }
 

@@ -10,7 +10,6 @@ use super::Partition;
 use super::codec::{put_numbers, take_numbers};
 use super::rows::{CEILING, row_key};
 use std::collections::BTreeMap;
-use store::FeatureLevel;
 
 /// The ceiling of a partition that had no index.
 pub(super) const NO_HISTORY: u64 = 0;
@@ -96,11 +95,6 @@ impl Partition<'_> {
     /// advances.
     pub(super) fn store_ceilings(&mut self) {
         if self.state.history.are_ceilings_stored {
-            return;
-        }
-        // An older release would send changes and leave the rows in place, which would later look
-        // like a rollback.
-        if self.scope.level < FeatureLevel::V6 {
             return;
         }
         self.state.history.are_ceilings_stored = true;

@@ -64,7 +64,7 @@ use log::Log;
 use partition::{Outcome, Scope};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use store::{CHANGE_INDEX_PREFIX, FeatureLevel, StoreId, Stores};
+use store::{CHANGE_INDEX_PREFIX, StoreId, Stores};
 
 /// Longer keys are not tracked.
 pub(crate) const KEY_BYTES_MAX: usize = store::limits::KEY_BYTES_MAX;
@@ -286,13 +286,7 @@ impl ChangeIndex {
 // Opening and closing partitions.
 impl ChangeIndex {
     /// What [`Partition::open`] needs to know about a partition of a namespace with a definition.
-    pub(crate) fn scope(
-        &self,
-        db: Db,
-        id: PartitionId,
-        key_seed: KeySeed,
-        level: FeatureLevel,
-    ) -> Scope {
+    pub(crate) fn scope(&self, db: Db, id: PartitionId, key_seed: KeySeed) -> Scope {
         let namespace = &self.namespaces[&db];
         Scope {
             db,
@@ -302,7 +296,6 @@ impl ChangeIndex {
             tenure: self.tenure,
             leading_since_ms: namespace.leading_since_ms,
             key_seed,
-            level,
         }
     }
 

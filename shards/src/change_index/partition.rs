@@ -18,7 +18,7 @@ use super::{Definition, Keys, Sink, Write};
 use crate::key::{Db, Key, KeySeed, PartitionId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use store::{Editor, FeatureLevel, StoreId, Stores};
+use store::{Editor, StoreId, Stores};
 
 /// The most changes that one acknowledgement removes. Maintenance does the rest.
 pub(super) const COLLECTED_MAX: usize = 1024;
@@ -38,7 +38,6 @@ pub(crate) struct Scope {
     pub(super) tenure: u64,
     pub(super) leading_since_ms: u64,
     pub(super) key_seed: KeySeed,
-    pub(super) level: FeatureLevel,
 }
 
 /// An open index.

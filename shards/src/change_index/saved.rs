@@ -2,9 +2,6 @@
 //!
 //! Saving replaces all of a partition's changes, so every saved entry precedes every change. It
 //! does not alter what a sink ends up with, so the command may still fail afterwards.
-//!
-//! An older leader would ignore saved entries. Below feature level 6, the command is therefore
-//! refused while there is anything to save.
 
 use super::codec::{put_numbers, take_numbers};
 use super::copy::CopyCursor;

@@ -26,9 +26,6 @@ pub fn restore(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let Some(options) = RestoreOptions::parse(call) else {
         return;
     };
-    if options.use_count.is_some() && !call.has_level(shard, FeatureLevel::V6, "USES") {
-        return;
-    }
     if !options.replace && shard.peek_metadata(call.db, &call.key, call.now).is_some() {
         return call.reply.error("BUSYKEY Target key name already exists.");
     }
@@ -48,7 +45,8 @@ pub fn restore(shard: &mut Shard, call: &mut Call<'_, '_>) {
     if let Restored::Stream(stream) = &mut value
         && shard.feature_level() < FeatureLevel::V6
     {
-        // Older members drop this state when they replay the command.
+        // Only replay gets here. Below level 6, the command dropped this state when it ran, and
+        // the log has the payload as it was sent.
         stream.drop_producers();
     }
     let (value_type, bytes) = type_and_bytes(&value);

@@ -244,6 +244,11 @@ impl<'a> Call<'a, '_> {
 
     /// Whether the feature level in use lets `feature` be logged. Otherwise replies with an error.
     pub(crate) fn has_level(&mut self, shard: &Shard, needed: FeatureLevel, feature: &str) -> bool {
+        // A logged command had its level. A member may replay it before it knows that level, or
+        // while the data of an earlier release has yet to be raised.
+        if shard.is_replaying() {
+            return true;
+        }
         let allowed = shard.feature_level().require(needed, feature);
         if let Err(error) = &allowed {
             self.reply

@@ -10,7 +10,6 @@ use crate::key::{Db, Key, PartitionId};
 use crate::shard::{PartitionKeys, Shard};
 use crate::storage::record::Deadline;
 use crate::value::Type;
-use store::FeatureLevel;
 use wire::{Args, Proto, Reply, Span};
 
 /// The most that one command may leave saved on a shard. It is logged as one atomic group.
@@ -18,9 +17,6 @@ const SAVED_BYTES_MAX: usize = 16 << 20;
 
 const TOO_FAR_BEHIND: &[u8] = b"-ERR a sink has yet to read more than 16 MiB of a shard's keys, \
     which this command would lose; let its connector catch up, or run SINK DROP\r\n";
-const NEEDS_UPGRADE: &[u8] = b"-UPGRADE a sink has yet to read keys that this command would lose, \
-    and saving them needs feature level 6; let its connector catch up, or upgrade every node and \
-    run `corewheel cluster finalize-upgrade`\r\n";
 
 /// `SINK DISCARD key`
 pub(crate) fn discard(shard: &mut Shard, call: &mut Call<'_, '_>) {
@@ -63,22 +59,17 @@ impl Shard {
         selected: Db,
         now: u64,
     ) -> Option<&'static [u8]> {
-        let (bytes_max, error) = if can_save_backlogs(self) {
-            (SAVED_BYTES_MAX, TOO_FAR_BEHIND)
-        } else {
-            (0, NEEDS_UPGRADE)
-        };
         let mut saved_bytes = 0;
         let mut added_bytes = 0;
         for db in replaced_sources(self, command, args, selected) {
             for id in partitions() {
                 self.with_index(db, id, now, |partition, keys| {
                     saved_bytes += partition.saved_bytes();
-                    added_bytes += partition.unread_bytes(keys, bytes_max);
+                    added_bytes += partition.unread_bytes(keys, SAVED_BYTES_MAX);
                 });
                 // A command that adds nothing is allowed, however much is saved.
-                if added_bytes > 0 && saved_bytes + added_bytes > bytes_max {
-                    return Some(error);
+                if added_bytes > 0 && saved_bytes + added_bytes > SAVED_BYTES_MAX {
+                    return Some(TOO_FAR_BEHIND);
                 }
             }
         }
@@ -87,9 +78,6 @@ impl Shard {
 
     /// Call it before a flush or swap, once [`Shard::backlog_refusal`] has accepted that.
     pub fn save_backlogs(&mut self, command: &Command, args: Args<'_>, selected: Db, now: u64) {
-        if !can_save_backlogs(self) {
-            return;
-        }
         for db in replaced_sources(self, command, args, selected) {
             assert!(
                 !self.change_index().has_captured(),
@@ -116,11 +104,6 @@ impl Shard {
             }
         }
     }
-}
-
-/// An older leader would ignore saved entries.
-fn can_save_backlogs(shard: &Shard) -> bool {
-    shard.feature_level() >= FeatureLevel::V6
 }
 
 /// The namespaces with sinks whose keys a command replaces.

@@ -34,7 +34,6 @@ use crate::shard::Shard;
 use crate::shard::editors::FoundStream;
 use options::{AddOptions, IdSpec};
 use std::ops::ControlFlow;
-use store::FeatureLevel;
 use wire::{Args, Reply};
 
 /// The error for a malformed entry ID.
@@ -68,19 +67,17 @@ pub fn xadd(shard: &mut Shard, call: &mut Call<'_, '_>) {
         Err(WrongKind) => return call.reply.error(errors::WRONG_TYPE),
     };
     let args = call.args;
-    // An import replays these with their IDs. An older cluster still takes the entry.
+    // An import replays these with their IDs.
     let is_replayed = options.id != IdSpec::Any;
     let named = options
         .message
-        .filter(|_| !is_replayed || shard.feature_level() >= FeatureLevel::V6)
         .map(|option| option.resolve(args, fields_at));
     let message = named
         .as_ref()
         .map(|(producer, name)| Message { producer, name });
     if let Some(message) = message
         && !is_replayed
-        && (!call.has_level(shard, FeatureLevel::V6, "IDMP")
-            || answer_duplicate(shard, call, found, message))
+        && answer_duplicate(shard, call, found, message)
     {
         return;
     }

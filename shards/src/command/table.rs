@@ -743,7 +743,7 @@ mod tests {
 
     #[test]
     fn unreleased_writes_do_not_reach_older_servers() {
-        let released = include_str!("../../../ci/fixtures/released/6a969a0/surface.txt");
+        let released = include_str!("../../../ci/fixtures/released/d71d656/surface.txt");
         let is_released = |name| {
             released
                 .lines()
@@ -756,10 +756,12 @@ mod tests {
         {
             let name = command.full_name;
             let properties = command.properties();
-            if command.flags.has(Flags::WRITE) && !is_released(name) {
+            if is_released(name) {
+                assert_eq!(properties.level, FeatureLevel::OLDEST, "{name}");
+            } else if command.flags.has(Flags::WRITE) {
                 assert!(
                     properties.level > FeatureLevel::OLDEST,
-                    "older members cannot replay {name}: give its row a `level`"
+                    "the previous release cannot replay {name}: give its row a `level`"
                 );
                 // Redis 8 knows the commands of its modules, and a replica that does not cannot
                 // restore their values either.
@@ -769,27 +771,6 @@ mod tests {
                 assert!(
                     matches!(properties.form, Form::Outcome | Form::Dispensable) || is_exempt,
                     "Redis and older replicas do not know {name}"
-                );
-            }
-        }
-    }
-
-    #[test]
-    fn released_feature_levels_gain_no_commands() {
-        let released = include_str!("../../../ci/fixtures/released/9c5a79c/surface.txt");
-        for command in COMMANDS_BY_NUMBER.iter() {
-            let name = command.full_name;
-            let level = command.properties().level;
-            let is_released = released
-                .lines()
-                .any(|line| line.strip_prefix("command ") == Some(name));
-            let is_replayed =
-                matches!(command.handler, Handler::Shard(_)) && command.flags.has(Flags::WRITE);
-            if is_replayed || level > FeatureLevel::OLDEST {
-                assert_eq!(
-                    level <= FeatureLevel::V5,
-                    is_released,
-                    "{name}: levels up to 5 have exactly the commands of 0.2.0"
                 );
             }
         }

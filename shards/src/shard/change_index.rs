@@ -208,9 +208,7 @@ impl Shard {
         now: u64,
         step: impl FnOnce(&mut Partition<'_>, &mut PartitionKeys<'_>) -> R,
     ) -> R {
-        let scope = self
-            .change_index
-            .scope(db, id, self.config.key_seed, self.feature_level());
+        let scope = self.change_index.scope(db, id, self.config.key_seed);
         let mut partition = Partition::open(&scope, &mut self.store_host.stores, now);
         let result = step(
             &mut partition,

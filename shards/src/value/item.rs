@@ -8,7 +8,6 @@ use crate::rdb::Encoder;
 use crate::storage::heap::Heap;
 use crate::storage::item::Prefix;
 use crate::storage::record::Tag;
-use store::FeatureLevel;
 
 pub(crate) struct ItemType;
 
@@ -17,7 +16,6 @@ impl ValueType for ItemType {
 
     const NAME: &'static str = StringType::NAME;
     const TAG: Tag = Tag::ITEM;
-    const LEVEL: FeatureLevel = FeatureLevel::V6;
     const RDB_TYPE: u8 = StringType::RDB_TYPE;
 
     fn is_valid(packed: &[u8]) -> bool {

@@ -140,7 +140,8 @@ pub(crate) trait ValueType {
     /// Distinguishes the types that share [`Tag::EXTENSION`]. It is stored in files, so it must
     /// never change or be reused.
     const EXTENSION_CODE: Option<u64> = None;
-    /// The feature level that introduced the type. `RESTORE` refuses it at lower levels.
+    /// The feature level of a type that the previous release lacks. `RESTORE` refuses it at lower
+    /// levels.
     const LEVEL: FeatureLevel = FeatureLevel::OLDEST;
     /// The RDB type byte that is written.
     const RDB_TYPE: u8 = rdb::TYPE_MODULE;

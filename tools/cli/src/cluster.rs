@@ -89,7 +89,7 @@ enum Action {
         #[arg(long, value_name = "ID")]
         confirm: Option<String>,
         /// Continue revisions, fencing tokens and job IDs above any issued before. This is the
-        /// default from feature level 6
+        /// default
         #[arg(long)]
         raise_counters: bool,
         /// Continue them from this node's. Fencing tokens repeat, and watchers can miss changes

@@ -164,7 +164,7 @@ fn link(options: &LinkOptions) -> Result<u8, ToolError> {
             "{why}; link another namespace, or pass --force to make them read-only"
         )));
     }
-    let strategy = choose_strategy(&mut server, options, &other)?;
+    let strategy = choose_strategy(&mut server, options, &other);
     // First, so that no counter is exchanged as an ordinary key.
     for prefix in &options.counter {
         ask(&mut server, &["COUNTER", prefix])?;
@@ -209,25 +209,17 @@ fn choose_strategy(
     server: &mut FailoverLink,
     options: &LinkOptions,
     probe: &Value,
-) -> Result<Option<String>, ToolError> {
-    let Some(own) = probe["own_strategy"].as_str() else {
-        // An older server has only `values`, and rejects the option.
-        return match options.strategy.as_deref() {
-            Some("elements") => Err(ToolError::Refused(
-                "this cluster does not have the strategy elements; upgrade it".into(),
-            )),
-            _ => Ok(None),
-        };
-    };
+) -> Option<String> {
     if options.strategy.is_some() {
-        return Ok(options.strategy.clone());
+        return options.strategy.clone();
     }
     let report = ask_json(server, &["STATUS"]).unwrap_or_default();
     if !items(&report[0]["links"]).is_empty() {
-        return Ok(None);
+        return None;
     }
-    let is_common = probe["strategy"] == own;
-    Ok(Some(if is_common { own } else { "values" }.into()))
+    let own = &probe["own_strategy"];
+    let common = own.as_str().filter(|_| probe["strategy"] == *own);
+    Some(common.unwrap_or("values").into())
 }
 
 fn evicts(server: &mut FailoverLink, namespace: u32) -> Result<bool, ToolError> {

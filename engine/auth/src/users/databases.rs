@@ -155,20 +155,6 @@ impl Users {
             .collect()
     }
 
-    /// A user whose `db=` rule limits its roles in another way than in `before`. The previous
-    /// release ignores such a limit.
-    pub fn newly_limiting_roles(&self, before: &Users) -> Option<&[u8]> {
-        let is_new = |name: &[u8], permissions: &Permissions| {
-            before.get(name).is_none_or(|old| {
-                old.rights.limit_on_roles() != permissions.limit_on_roles()
-                    || !old.rights.roles().eq(permissions.roles())
-            })
-        };
-        self.iter()
-            .find(|user| user.rights.limit_on_roles().is_some() && is_new(&user.name, &user.rights))
-            .map(|user| &*user.name)
-    }
-
     fn permissions_of(&self, record: &[u8]) -> Option<&Permissions> {
         match record.strip_prefix(ROLE) {
             Some(role) => self.roles.get(role).map(|permissions| &**permissions),

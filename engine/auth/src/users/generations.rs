@@ -19,8 +19,7 @@ impl Users {
         self.generations.get(name).copied().unwrap_or(0)
     }
 
-    /// Gives a new generation to the names of the users that `before` has and these lack. It needs
-    /// feature level 6.
+    /// Gives a new generation to the names of the users that `before` has and these lack.
     pub fn advance_generations(&mut self, before: &Users) {
         self.advance_missing(before.by_name.keys().map(|name| &**name));
     }

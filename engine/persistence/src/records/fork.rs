@@ -1,13 +1,9 @@
 //! The system records that suspend links and sinks after a [fork](crate::timeline).
-//!
-//! An older leader would delete them, so they need feature level 6. Below it, only the members'
-//! timeline files hold a fork.
 
 use super::SystemRecordError;
 use shards::Db;
 use shards::number::parse_u64;
 use shards::system::Records;
-use shards::wal::FeatureLevel;
 use std::collections::BTreeMap;
 
 pub(crate) const RECORD: &[u8] = b"setting/forked-at";
@@ -17,7 +13,7 @@ const RESUMED_PREFIX: &[u8] = b"setting/resumed-at/";
 #[derive(Clone, Default, PartialEq)]
 pub struct Fork {
     recorded_ms: u64,
-    /// From this node's timeline file. It is recorded when the node leads at feature level 6.
+    /// From this node's timeline file. It is recorded when the node leads.
     pub(super) local_ms: u64,
     resumed_ms: BTreeMap<Db, u64>,
 }
@@ -42,20 +38,15 @@ impl Fork {
         self.resumed_ms.insert(db, now_ms.max(self.time_ms()));
     }
 
-    /// The system records, without their version byte. Below level 6, these are only those that
-    /// standalone data has brought along.
-    pub fn records(&self, level: FeatureLevel) -> impl Iterator<Item = (Vec<u8>, Vec<u8>)> {
+    /// The system records, without their version byte.
+    pub fn records(&self) -> impl Iterator<Item = (Vec<u8>, Vec<u8>)> {
         let resumed = self.resumed_ms.iter().map(|(db, time_ms)| {
             (
                 [RESUMED_PREFIX, db.0.to_string().as_bytes()].concat(),
                 *time_ms,
             )
         });
-        let forked_ms = if level >= FeatureLevel::V6 {
-            self.time_ms()
-        } else {
-            self.recorded_ms
-        };
+        let forked_ms = self.time_ms();
         let forked = (forked_ms > 0).then(|| (RECORD.to_vec(), forked_ms));
         resumed
             .chain(forked)

@@ -6,8 +6,7 @@
 //!
 //! - `user/NAME`, `role/NAME` → ACL rules, with hashed passwords and tokens
 //! - `revoked/HASH` → Sequence number of the revocation of a token, user or namespace
-//! - `user-generation/NAME` → From feature level 6, the sequence number of the last deletion of a
-//!   user with that name
+//! - `user-generation/NAME` → The sequence number of the last deletion of a user with that name
 //! - `namespace/NUMBER` → The definition, as in the `namespaces` setting
 //! - `index/NUMBER/NAME` → A search index of that namespace: the length-prefixed arguments of
 //!   `FT.CREATE`
@@ -15,7 +14,7 @@
 //! - `machine-stores/NUMBER` → How many stores that namespace has for its state machines
 //! - `changes/NUMBER` → That namespace's links, counters and sinks, in the binary form of
 //!   `shards::change_index`
-//! - `mirror/NUMBER/NAME` → Empty. From feature level 6, a mirror that should be running
+//! - `mirror/NUMBER/NAME` → Empty. A mirror that should be running
 //! - `setting/NAME` → In a replica set, a setting that affects replay. Also the counter floor, and
 //!   the times of a [fork]
 //! - `feature-level` → One byte, in format version 2; see `level`

@@ -129,7 +129,7 @@ impl Inventory {
         if let Some(bytes) = &self.outdated_node {
             ctx.write_file(&directory.node(), bytes).await?;
             tracing::info!(
-                "{} now has the current format version; older releases cannot open it",
+                "{} now has a newer format version; releases that lack it cannot open it",
                 directory.root().display()
             );
         }

@@ -39,10 +39,6 @@ use std::time::{Duration, Instant};
 /// Marks the new process.
 const FLAG: &str = "--take-over";
 
-/// Precedes [`RestartMessage::Begin`], and carries the file of a [`spool`]. A release that does not
-/// know it exits, so the old process continues.
-const SPOOL_MESSAGE: &[u8] = b"\"Spool\"";
-
 /// How long clients are held during loading before they start to receive `-LOADING`.
 const LOADING_HOLD_MAX: Duration = Duration::from_secs(10);
 
@@ -167,8 +163,8 @@ fn prepare(
             .map_err(failed)?;
     }
     if let Some(file) = spool_file {
-        channel
-            .send(SPOOL_MESSAGE, Some(file.as_fd()))
+        RestartMessage::Spool
+            .send(channel, Some(file.as_fd()))
             .map_err(failed)?;
     }
     let keys = if settings.dir.is_none() {
@@ -282,7 +278,6 @@ fn send_ended(shared: &SharedState, settings: &Settings, successor: &FdChannel) 
     let (reader, mut writer) = io::pipe()?;
     successor.send(&ended, Some(reader.as_fd()))?;
     drop(reader);
-    // An older release closes the pipe unread.
     if let Err(error) = writer
         .write_all(&records)
         .and_then(|()| shared.export_stores(&mut writer))
@@ -406,7 +401,7 @@ impl Predecessor {
         let keys = loop {
             let (bytes, descriptor) = channel.receive().ok().flatten().ok_or_else(misused)?;
             match (serde_json::from_slice(&bytes), descriptor) {
-                (_, file) if bytes == SPOOL_MESSAGE => spool_file = file,
+                (Ok(RestartMessage::Spool), file) => spool_file = file,
                 (Ok(RestartMessage::Listener), Some(socket)) => {
                     inherited_listeners::inherit(socket)
                 }
@@ -464,8 +459,13 @@ impl Predecessor {
             ) {
                 (RestartMessage::Guest(client), Some(socket)) => clients.push((client, socket)),
                 (RestartMessage::Script { text, stays }, _) => scripts.push((text, stays)),
-                (RestartMessage::Ended { said: final_offset }, pipe) => {
-                    let settings = settings::decode_ended(&bytes).map_err(invalid)?;
+                (
+                    RestartMessage::Ended {
+                        said: final_offset,
+                        settings,
+                    },
+                    pipe,
+                ) => {
                     return Ok(Handover {
                         clients,
                         scripts,

@@ -11,7 +11,6 @@ use netio::Kernel;
 use persistence::records::catalog::Catalog;
 use search::{Error, Result, Schema, Value};
 use shards::stores::{Access, write_value};
-use shards::wal::FeatureLevel;
 use shards::{Db, Shard};
 use std::sync::Arc;
 use wire::Reply;
@@ -33,7 +32,7 @@ pub(super) fn create<K: Kernel>(
     request: &Request,
     args: &[&[u8]],
 ) -> Result<()> {
-    let schema = Schema::parse_at(ctx.shared().feature_level(), args)?;
+    let schema = Schema::parse(args)?;
     check_paths(&schema)?;
     require_write_access(&restricted_user(ctx), request, &schema)?;
     if ctx
@@ -91,9 +90,6 @@ pub(super) fn alter<K: Kernel>(
     request: &Request,
     args: &[&[u8]],
 ) -> Result<()> {
-    ctx.shared()
-        .feature_level()
-        .require(FeatureLevel::V4, "FT.ALTER")?;
     let user = restricted_user(ctx);
     if let Some(schema) = ctx.shared().catalog.get().resolve(request.db, args[0]) {
         require_write_access(&user, request, schema)?;
@@ -117,9 +113,6 @@ pub(super) fn set_alias<K: Kernel>(
     args: &[&[u8]],
     may_replace: bool,
 ) -> Result<()> {
-    ctx.shared()
-        .feature_level()
-        .require(FeatureLevel::V4, "an index alias")?;
     let user = restricted_user(ctx);
     let db = request.db;
     let alias = args[0];
@@ -146,9 +139,6 @@ pub(super) fn remove_alias<K: Kernel>(
     request: &Request,
     alias: &[u8],
 ) -> Result<()> {
-    ctx.shared()
-        .feature_level()
-        .require(FeatureLevel::V4, "an index alias")?;
     let user = restricted_user(ctx);
     let db = request.db;
     change(ctx, request, |catalog| {

@@ -22,7 +22,6 @@ use search::{
 use shards::Db;
 use shards::share::Tenant;
 use shards::stores::{Access, write_value};
-use shards::wal::FeatureLevel;
 use std::sync::Arc;
 use wire::error::SearchError;
 use wire::{Proto, Reply};
@@ -88,9 +87,6 @@ pub(super) fn profile<K: Kernel>(
     if !head.keyword("QUERY") {
         return Err(Error::syntax("The QUERY keyword is expected"));
     }
-    ctx.shared()
-        .feature_level()
-        .require(FeatureLevel::V4, "FT.PROFILE")?;
     let mut plan = parse(ctx, request, args[0], kind, &args[start..])?;
     if plan.paging.is_some() {
         return Err(Error::syntax("FT.PROFILE does not support cursor"));
@@ -256,7 +252,6 @@ fn find<K: Kernel>(
 
 fn run<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, plan: Plan) -> Result<()> {
     if plan.partial.is_none() && ctx.spans_groups() {
-        plan.require_level(ctx.shared().feature_level())?;
         run_on_groups(ctx, request.clone(), plan);
     } else if plan.verb == Verb::Drop && !plan.deletes_documents {
         definitions::remove(ctx, request.db, &plan.schema);
@@ -303,7 +298,7 @@ fn run_on_groups<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: Request, m
                 reply,
             )
             .map_err(Into::into),
-            Err(error) if windows::is_needed(&shared, &plan, error.to_string().as_bytes()) => {
+            Err(error) if windows::is_needed(&plan, error.to_string().as_bytes()) => {
                 let streaming = Streaming {
                     request: request.clone(),
                     stream: Stream::new(plan).expect("the plan can stream"),
@@ -372,7 +367,7 @@ fn restart_as_stream<K: Kernel>(
     query: &IndexQuery,
     error: &[u8],
 ) -> bool {
-    let is_needed = windows::is_needed(ctx.shared(), &query.plan, error);
+    let is_needed = windows::is_needed(&query.plan, error);
     if is_needed {
         let streaming = Streaming {
             request: query.request.clone(),
@@ -416,7 +411,7 @@ fn gather<K: Kernel>(
         return Ok(());
     }
     let merged = merge(plan, results);
-    let is_final = |error: &Error| !windows::is_needed(ctx.shared(), plan, error.code.as_bytes());
+    let is_final = |error: &Error| !windows::is_needed(plan, error.code.as_bytes());
     let has_failed = merged.as_ref().is_err_and(is_final);
     ctx.count_deferred(request, total_ns, has_failed);
     let merged = merged?;

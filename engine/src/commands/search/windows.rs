@@ -12,7 +12,6 @@ use base::request::Request;
 use netio::Kernel;
 use replication::Network;
 use search::{Error, Partial, Partitions, Plan, Result, Stream};
-use shards::wal::FeatureLevel;
 use std::sync::mpsc;
 use wire::Reply;
 
@@ -25,11 +24,8 @@ pub(super) struct Streaming {
 }
 
 /// Whether a query that has failed with this error must run again as a stream.
-pub(super) fn is_needed(shared: &SharedState, plan: &Plan, error: &[u8]) -> bool {
-    error.starts_with(b"TOOLARGE")
-        && plan.can_stream()
-        && plan.partial.is_none()
-        && shared.feature_level() >= FeatureLevel::V6
+pub(super) fn is_needed(plan: &Plan, error: &[u8]) -> bool {
+    error.starts_with(b"TOOLARGE") && plan.can_stream() && plan.partial.is_none()
 }
 
 impl Streaming {

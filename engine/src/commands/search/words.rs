@@ -7,7 +7,6 @@ use base::request::Request;
 use netio::Kernel;
 use search::{Error, Result, Value};
 use shards::Db;
-use shards::wal::FeatureLevel;
 use wire::Reply;
 use wire::error::SearchError;
 
@@ -21,9 +20,6 @@ pub(super) fn add_synonyms<K: Kernel>(
     request: &Request,
     args: &[&[u8]],
 ) -> Result<()> {
-    ctx.shared()
-        .feature_level()
-        .require(FeatureLevel::V4, "FT.SYNUPDATE")?;
     let user = restricted_user(ctx);
     let words = &args[2 + usize::from(args[2].eq_ignore_ascii_case(b"SKIPINITIALSCAN"))..];
     change_with_reply(ctx, request, |catalog| {
@@ -75,9 +71,6 @@ pub(super) fn change_dictionary<K: Kernel>(
     args: &[&[u8]],
     adds: bool,
 ) -> Result<()> {
-    ctx.shared()
-        .feature_level()
-        .require(FeatureLevel::V4, "a spelling dictionary")?;
     change_with_reply(ctx, request, |catalog| {
         catalog.change_lexicon(request.db, DICTIONARIES, |lexicon| {
             let changed = args[1..].iter().map(|word| {

@@ -130,7 +130,7 @@ impl Executor {
         }
     }
 
-    /// Whether an older member could not replay the command.
+    /// Whether a member of the previous release could not replay the command.
     fn lacks_level(&self, command: u16) -> bool {
         self.shard.feature_level() < properties_of(command).level
     }

@@ -19,7 +19,6 @@ use shards::wal::{FeatureLevel, Lsn};
 use shards::{PartitionId, Shard};
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering::SeqCst;
-use wire::error::NodeError;
 
 /// The polling interval while a request waits for the shard or the lease.
 const POLL_NS: u64 = 500_000;
@@ -43,6 +42,8 @@ pub(crate) struct GroupRequests {
     has_queried_groups: bool,
     /// On core 0, the last term whose tasks were started.
     tasks_term: u64,
+    /// On core 0, the last term in which it began to raise an outdated feature level.
+    upgrade_term: u64,
     copies: definitions::Copies,
 }
 
@@ -145,6 +146,13 @@ impl GroupRequests {
         std::mem::replace(&mut self.tasks_term, term) != term
     }
 
+    /// Returns whether the task that raises an outdated feature level must be started in `term`.
+    /// A group without the map has yet to copy its cluster's level, and cannot reach the first
+    /// group.
+    pub(crate) fn begin_upgrade(&mut self, term: u64) -> bool {
+        !self.awaits_map() && std::mem::replace(&mut self.upgrade_term, term) != term
+    }
+
     /// Gives up all requests, because the node does not lead.
     pub(crate) fn abandon(&mut self) {
         self.uncommitted.clear();
@@ -227,7 +235,7 @@ impl<K: Kernel> Context<'_, K> {
             )
             .map(Response::AfterCommit),
             unknown => {
-                let error = NodeError::UnknownService(unknown).to_string();
+                let error = format!("unknown service {unknown}");
                 request.responder.send(Err(CallError::Refused(error)));
                 return None;
             }

@@ -10,7 +10,6 @@ use persistence::records::cluster_map::{PINS_RECORD, Pins, View, pin_records, re
 use replication::{CallError, GroupId, Health};
 use serde_json::Value;
 use shards::key::PARTITION_COUNT;
-use shards::wal::FeatureLevel;
 
 impl<K: Kernel> Context<'_, K> {
     pub(super) fn on_operation(&mut self, operation: Operation) -> Result<Response, CallError> {
@@ -93,11 +92,6 @@ impl<K: Kernel> Context<'_, K> {
 
     /// Fails unless `lost` may be replaced.
     fn confirm_lost(&self, lost: GroupId, name: &str) -> Result<(), CallError> {
-        let level = self
-            .node
-            .feature_level()
-            .require(FeatureLevel::V4, "replacing a lost group");
-        level.map_err(|error| CallError::Refused(error.to_string()))?;
         let topology =
             self.node.handle().topology(lost).ok_or_else(|| {
                 CallError::Unavailable(format!("still looking for group '{name}'"))

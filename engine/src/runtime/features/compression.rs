@@ -4,7 +4,6 @@ use crate::memory::compression::Pressure;
 use crate::runtime::core::Core;
 use base::slot_map::CoreId;
 use netio::Kernel;
-use shards::wal::FeatureLevel;
 
 impl<K: Kernel> Core<K> {
     /// Call at the end of an iteration, if compression is on.
@@ -77,14 +76,10 @@ impl<K: Kernel> Core<K> {
         let settings = &self.executor.settings;
         let is_loading = self.is_loading();
         let enforces_limit = !is_loading && !self.member.is_replica(settings);
-        // A member of an earlier release could not hold what this leader would accept.
-        let leads_older_members = enforces_limit
-            && self.member.is_member()
-            && self.executor.shard.feature_level() < FeatureLevel::V6;
         let limit_bytes = settings.memory_bytes_max as usize;
         let charged_bytes = self.publish_charged_memory() as usize;
         Pressure {
-            limit_bytes: (limit_bytes > 0 && !leads_older_members).then_some(limit_bytes),
+            limit_bytes: (limit_bytes > 0).then_some(limit_bytes),
             // Spilling counts more, and would otherwise keep memory below the threshold.
             total_bytes: charged_bytes.max(self.shared.spill.memory_bytes()),
             core_count: self.placement.core_count().into(),

@@ -88,6 +88,9 @@ impl<K: Kernel> Core<K> {
         if self.regions.has_readers() {
             self.with_regions(|regions| regions.send());
         }
+        if owns_system_records && self.shared.replica_set.has_outdated_level() {
+            self.raise_outdated_level();
+        }
         if owns_system_records && self.groups.is_in_cluster() {
             let term = self.member.term();
             if self.groups.begin_term(term) {
@@ -105,6 +108,18 @@ impl<K: Kernel> Core<K> {
                 });
             }
             self.with_groups(|groups| groups.serve_copies());
+        }
+    }
+
+    #[cold]
+    fn raise_outdated_level(&mut self) {
+        let term = self.member.term();
+        if self.groups.begin_upgrade(term) {
+            let shared = self.shared.clone();
+            self.raft().spawn(move |network| async move {
+                let raise = groups::upgrade::raise_to_oldest(&network, &shared);
+                network.during_term(term, raise).await;
+            });
         }
     }
 

@@ -8,7 +8,7 @@ use netio::Kernel;
 use shards::Db;
 use shards::shard::Cursor;
 use shards::stores::{Erasure, Tally};
-use shards::wal::{FeatureLevel, Lsn};
+use shards::wal::Lsn;
 
 impl<K: Kernel> Core<K> {
     /// Applies the current namespace limits, links and sinks.
@@ -96,10 +96,7 @@ impl<K: Kernel> Core<K> {
         let (shard, journal) = (&mut executor.shard, &mut executor.journal);
         shard.residency().log().inspect(|log| log.request_erasure());
         shard.retire_dictionaries(Some(db));
-        if (self.member.is_member() || shard.spills())
-            && shard.feature_level() >= FeatureLevel::V5
-            && !journal.refuses_all()
-        {
+        if (self.member.is_member() || shard.spills()) && !journal.refuses_all() {
             journal.record_erasure(db, now);
             let level = journal.durability_policy().level(db);
             let logged = journal.lsn_to_await(level, journal.last());

@@ -9,7 +9,6 @@ use regions::status::Reports;
 use regions::{Context, Node};
 use replication::Handle;
 use shards::change_index::{Definition, Strategy};
-use shards::wal::FeatureLevel;
 use shards::{Db, PartitionId};
 use std::sync::Arc;
 
@@ -75,8 +74,7 @@ impl Node for SharedState {
     fn strategy(&self, db: Db) -> Strategy {
         match self.catalog.get().changes().get(&db) {
             Some(definition) if !definition.links.is_empty() => definition.strategy,
-            _ if self.feature_level() >= FeatureLevel::V6 => Strategy::Elements,
-            _ => Strategy::Values,
+            _ => Strategy::Elements,
         }
     }
 

@@ -88,7 +88,7 @@ pub enum ServerError<'a> {
     RevisionTooLarge { next: u64 },
     /// An atomic batch of state machine requests failed, with the code of its failed operation.
     BatchFailed { code: &'a str, detail: &'a str },
-    /// A service's command lacks this option, as it may in an older release.
+    /// A service's command lacks this option.
     UnexpectedArgument { argument: &'a str },
     /// A query names a search index that does not exist.
     NoSuchIndex { name: &'a str },

@@ -12,7 +12,6 @@ pub const ROLLED_BACK: &str = "this data lacks writes that the other region has 
     link again";
 const FIRST_GROUP_REPLACED: &str = "the first group was replaced";
 const TIMED_OUT: &str = "timed out";
-const UNKNOWN_SERVICE: &str = "unknown service ";
 
 /// The errors between nodes on which a caller acts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,8 +24,6 @@ pub enum NodeError {
     FirstGroupReplaced,
     /// The other node did not answer.
     TimedOut,
-    /// The other node runs a release without this service.
-    UnknownService(u8),
 }
 
 impl NodeError {
@@ -38,13 +35,9 @@ impl NodeError {
             (FIRST_GROUP_REPLACED, NodeError::FirstGroupReplaced),
             (TIMED_OUT, NodeError::TimedOut),
         ];
-        for (ending, error) in endings {
-            if text.ends_with(ending) {
-                return Some(error);
-            }
-        }
-        let (_, service) = text.rsplit_once(UNKNOWN_SERVICE)?;
-        service.parse().ok().map(NodeError::UnknownService)
+        endings
+            .into_iter()
+            .find_map(|(ending, error)| text.ends_with(ending).then_some(error))
     }
 }
 
@@ -55,7 +48,6 @@ impl fmt::Display for NodeError {
             NodeError::RolledBack => f.write_str(ROLLED_BACK),
             NodeError::FirstGroupReplaced => f.write_str(FIRST_GROUP_REPLACED),
             NodeError::TimedOut => f.write_str(TIMED_OUT),
-            NodeError::UnknownService(service) => write!(f, "{UNKNOWN_SERVICE}{service}"),
         }
     }
 }

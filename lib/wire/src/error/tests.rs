@@ -236,7 +236,6 @@ fn node_errors_are_recognized_behind_context() {
             NodeError::FirstGroupReplaced,
         ),
         ("timed out", NodeError::TimedOut),
-        ("unknown service 7", NodeError::UnknownService(7)),
     ] {
         assert_eq!(error.to_string(), text);
         assert_eq!(NodeError::parse(text), Some(error));

@@ -7,7 +7,7 @@ use crate::state::{Group, Member, StatefulSet};
 /// Two groups of one member, with every option that reaches a pod.
 fn configured() -> (Cluster, State) {
     let spec = json!({
-        "image": "corewheel", "version": "0.2.0", "groups": 2, "replicas": 1,
+        "image": "corewheel", "version": "1.2.3", "groups": 2, "replicas": 1,
         "ports": { "resp": 6379, "http": 8080, "tls": 6380 },
         "tlsSecret": "certificate", "encryptionSecret": "keys",
         "storage": { "size": "1Gi", "className": "fast" },

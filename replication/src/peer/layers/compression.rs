@@ -1,8 +1,8 @@
 //! Compression of frames between regions.
 //!
-//! A node with a region offers it in the handshake, after its feature levels, where older releases
-//! ignore it. If both nodes offer different regions, every later frame's body ends with a byte that
-//! names its encoding. Frames are independent, so a connection holds no compressor.
+//! A node with a region offers it in the handshake, after its feature levels. If both nodes offer
+//! different regions, every later frame's body ends with a byte that names its encoding. Frames are
+//! independent, so a connection holds no compressor.
 
 use super::{Frame, Layer, Stack, Transfer};
 use crate::peer::PeerError;

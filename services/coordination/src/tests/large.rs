@@ -1,8 +1,8 @@
 //! Requests on more keys than one step may examine.
 
 use super::{call, check, host, items};
+use store::Value;
 use store::testing::{Harness, Rng};
-use store::{FeatureLevel, Value};
 
 const KEYS: usize = 12_000;
 
@@ -138,18 +138,6 @@ fn a_large_delete_survives_restarts_and_compaction() {
             "{stats:?}"
         );
     }
-}
-
-#[test]
-fn a_large_delete_needs_the_upgrade_to_be_finalized() {
-    let mut host = large_host();
-    host.stores().level().set(FeatureLevel::V3);
-    let error = host.run("KV.DEL k PREFIX");
-    assert!(
-        error.starts_with("TOOLARGE") && error.contains("finalize-upgrade"),
-        "{error}"
-    );
-    check(&mut host, "KV.DEL k PREFIX LIMIT 10000 => [122 10000 []]");
 }
 
 #[test]

@@ -90,7 +90,7 @@ impl Plan {
             window,
             alias,
         } = Combination::parse(args)?;
-        let mut options = Options::parse_allowed(&schema, Verb::Aggregate, &[[&[], HYBRID]], args)?;
+        let mut options = Options::parse_allowed(&schema, Verb::Aggregate, &[HYBRID], args)?;
         options.scorer = scorer;
         options.syntax.synonyms = synonyms;
         options.syntax.groups_single_quotes = false;
@@ -100,7 +100,6 @@ impl Plan {
             return Err(unsupported("a vector clause in SEARCH"));
         }
         plan.form = Form::Hybrid;
-        plan.query.level_4_feature = Some("FT.HYBRID");
         let mut scoring = options.scoring()?;
         // Without words, these scorers give zero, and need no statistics for that.
         scoring.scorer = if plan.query.words.is_empty() && scoring.scorer.needs_corpus() {

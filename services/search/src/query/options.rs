@@ -24,46 +24,48 @@ pub(super) const CORPUS: &str = "_CORPUS";
 /// Asks another group for one window of a [`crate::Stream`], from this key on.
 pub(super) const WINDOW: &str = "_WINDOW";
 
-/// The options of both query commands, of `FT.SEARCH` and of `FT.AGGREGATE`, at feature level 3 and
-/// beyond it.
-const SHARED: [&[&str]; 2] = [
-    &[
-        "PARAMS",
-        "LIMIT",
-        "SORTBY",
-        "TIMEOUT",
-        "DIALECT",
-        "VERBATIM",
-        "WITHCOUNT",
-    ],
-    &[
-        "WITHOUTCOUNT",
-        "LANGUAGE",
-        "SLOP",
-        "INORDER",
-        "BM25STD_TANH_FACTOR",
-        "PAYLOAD",
-        COUNT_TERMS,
-        CORPUS,
-    ],
+/// The options of both query commands, of `FT.SEARCH` and of `FT.AGGREGATE`.
+const SHARED: &[&str] = &[
+    "PARAMS",
+    "LIMIT",
+    "SORTBY",
+    "TIMEOUT",
+    "DIALECT",
+    "VERBATIM",
+    "WITHCOUNT",
+    "WITHOUTCOUNT",
+    "LANGUAGE",
+    "SLOP",
+    "INORDER",
+    "BM25STD_TANH_FACTOR",
+    "PAYLOAD",
+    COUNT_TERMS,
+    CORPUS,
 ];
-const SEARCH: [&[&str]; 2] = [
-    &["NOCONTENT", "RETURN", "FILTER", "NOSTOPWORDS"],
-    &[
-        "WITHSCORES",
-        "SCORER",
-        "GEOFILTER",
-        "INKEYS",
-        "INFIELDS",
-        "HIGHLIGHT",
-        "SUMMARIZE",
-        "WITHPAYLOADS",
-        "WITHSORTKEYS",
-    ],
+const SEARCH: &[&str] = &[
+    "NOCONTENT",
+    "RETURN",
+    "FILTER",
+    "NOSTOPWORDS",
+    "WITHSCORES",
+    "SCORER",
+    "GEOFILTER",
+    "INKEYS",
+    "INFIELDS",
+    "HIGHLIGHT",
+    "SUMMARIZE",
+    "WITHPAYLOADS",
+    "WITHSORTKEYS",
 ];
-const AGGREGATE: [&[&str]; 2] = [
-    &["LOAD", "GROUPBY", "SCORER"],
-    &["APPLY", "FILTER", "ADDSCORES", "WITHCURSOR", WINDOW],
+const AGGREGATE: &[&str] = &[
+    "LOAD",
+    "GROUPBY",
+    "SCORER",
+    "APPLY",
+    "FILTER",
+    "ADDSCORES",
+    "WITHCURSOR",
+    WINDOW,
 ];
 
 /// What may follow the two queries of `FT.HYBRID`.
@@ -118,35 +120,31 @@ pub(super) struct Options<'a> {
     /// From dialect 3 on, a JSONPath returns all its matches.
     pub(super) returns_all_matches: bool,
     pub(super) deletes_documents: bool,
-    /// An option that the release of level 3 refuses.
-    pub(super) level_4_feature: Option<&'static str>,
 }
 
 impl<'a> Options<'a> {
     pub(super) fn parse(schema: &Schema, verb: Verb, args: &mut Args<'a>) -> Result<Options<'a>> {
-        let allowed: &[[&[&str]; 2]] = match verb {
+        let allowed: &[&[&str]] = match verb {
             Verb::Search => &[SHARED, SEARCH],
             Verb::Aggregate => &[SHARED, AGGREGATE],
             Verb::Info => &[],
-            Verb::Drop => &[[&["DD", ""], &[]]],
+            Verb::Drop => &[&["DD", ""]],
         };
         Options::parse_allowed(schema, verb, allowed, args)
     }
 
-    /// Each of `allowed` has options of feature level 3, and newer ones.
     pub(super) fn parse_allowed(
         schema: &Schema,
         verb: Verb,
-        allowed: &[[&[&'static str]; 2]],
+        allowed: &[&[&'static str]],
         args: &mut Args<'a>,
     ) -> Result<Options<'a>> {
         let mut options = Options::default();
         options.syntax.groups_single_quotes = schema.rules > FeatureLevel::V3;
         while !args.is_empty() {
-            let newer = allowed.iter().find_map(|[_, newer]| args.one_of(newer));
-            options.level_4_feature = options.level_4_feature.or(newer);
-            match newer
-                .or_else(|| allowed.iter().find_map(|[older, _]| args.one_of(older)))
+            match allowed
+                .iter()
+                .find_map(|names| args.one_of(names))
                 .or_else(|| args.one_of(&[Plan::PARTIAL]))
             {
                 Some(option) => options.parse_one(schema, verb, option, args)?,
@@ -218,9 +216,6 @@ impl<'a> Options<'a> {
                 syntax.is_dialect_1 = dialect == "1";
                 self.returns_all_matches = dialect >= "3";
                 syntax.groups_single_quotes = syntax.is_dialect_1;
-                self.level_4_feature = self
-                    .level_4_feature
-                    .or(syntax.is_dialect_1.then_some("DIALECT 1"));
             }
             "VERBATIM" => syntax.is_verbatim = true,
             "NOSTOPWORDS" => syntax.keeps_stop_words = true,
@@ -281,10 +276,6 @@ impl<'a> Options<'a> {
                     reducers.push(ReduceClause::parse(args)?);
                     at_most(reducers.len(), FIELDS_MAX, "reducers")?;
                 }
-                self.level_4_feature = self.level_4_feature.or(reducers
-                    .iter()
-                    .any(|each| each.reducer.needs_values())
-                    .then_some("this reducer"));
                 clauses.push(Clause::Group(keys, reducers));
             }
             "APPLY" => {

@@ -35,8 +35,6 @@ pub(super) struct Query {
     pub(super) vectors: Vec<Arc<VectorQuery>>,
     /// The words that add to a score, by [`Word::slot`].
     pub(super) words: Vec<Arc<Word>>,
-    /// Syntax that the release of level 3 refuses.
-    pub(super) level_4_feature: Option<&'static str>,
 }
 
 /// The options that change how a query string is read.
@@ -72,7 +70,6 @@ impl Query {
         knn: None,
         vectors: Vec::new(),
         words: Vec::new(),
-        level_4_feature: None,
     };
 
     pub(super) fn parse<'a>(
@@ -154,9 +151,7 @@ impl Parser<'_, '_> {
     fn intersection(&mut self, part: impl Fn(&mut Self) -> Clause) -> Clause {
         let mut parts = Vec::from_iter(part(self)?);
         loop {
-            while self.lexer.one_of(&[",", "!"]).is_some() {
-                self.uses("punctuation between words");
-            }
+            while self.lexer.one_of(&[",", "!"]).is_some() {}
             if matches!(self.lexer.peek(), None | Some(b'|' | b')' | b'=')) {
                 return Ok(combine(parts, Filter::And));
             }
@@ -188,7 +183,6 @@ impl Parser<'_, '_> {
             self.negations -= 1;
             inner.map(|inner| Filter::Not(Box::new(inner)))
         } else if self.lexer.eat("~") {
-            self.uses("an optional clause");
             self.word_run(scope, depth + 1)?
                 .map(|inner| Filter::Optional(Box::new(inner)))
         } else if self.lexer.eat("(") {
@@ -222,7 +216,6 @@ impl Parser<'_, '_> {
 
     /// Parses `$name: value; ...}`.
     fn attributes(&mut self, filter: Option<Filter>) -> Clause {
-        self.uses("a query attribute");
         let mut weight = None;
         let mut slop = None;
         let mut is_in_order = false;
@@ -516,7 +509,6 @@ impl Parser<'_, '_> {
         let Some(marks) = self.lexer.one_of(&["%%%", "%%", "%"]) else {
             return Ok(None);
         };
-        self.uses("fuzzy matching");
         let word = self.lexer.value("a word", DELIMITERS)?;
         self.lexer.expect(marks)?;
         Pattern::fuzzy(&fold_case(&word), marks.len()).map(Some)
@@ -526,7 +518,6 @@ impl Parser<'_, '_> {
         let Some(text) = self.lexer.wildcard()? else {
             return Ok(None);
         };
-        self.uses("wildcard matching");
         Pattern::wildcard(&if folds_case {
             fold_case(&text)
         } else {
@@ -747,11 +738,7 @@ impl Parser<'_, '_> {
     }
 
     fn eat_leading_star(&mut self) -> bool {
-        let is_present = self.has_leading_star() && self.lexer.eat("*");
-        if is_present {
-            self.uses("suffix matching");
-        }
-        is_present
+        self.has_leading_star() && self.lexer.eat("*")
     }
 
     /// Reads a `*` at the current position, which must end its word.
@@ -762,10 +749,6 @@ impl Parser<'_, '_> {
             }
             rest => Ok(rest.starts_with(b"*") && self.lexer.eat("*")),
         }
-    }
-
-    fn uses(&mut self, level_4_feature: &'static str) {
-        self.query.level_4_feature = Some(level_4_feature);
     }
 
     fn count(&mut self, clauses: usize, is_scanning: bool) -> Result<()> {

@@ -241,7 +241,6 @@ impl Plan {
         options: &mut Options<'a>,
     ) -> Result<Plan> {
         let mut query = Query::parse(&schema, &options.syntax, text, &mut options.params)?;
-        query.level_4_feature = query.level_4_feature.or(options.level_4_feature);
         if !options.filters.is_empty() {
             query.filter = Filter::And(options.filters.drain(..).chain([query.filter]).collect());
         }
@@ -292,17 +291,9 @@ impl Plan {
         let mut plan = Plan::parse(schema, Verb::Info, &arguments[1..])?;
         plan.verb = Verb::Aggregate;
         plan.form = Form::Tags;
-        plan.query.level_4_feature = Some("FT.TAGVALS");
         plan.add_column(Input::TagList(field), Some(String::new()))?;
         plan.collector = Collector::Groups(Grouping::new(vec![0]));
         Ok(plan)
-    }
-
-    /// Fails unless the members of a cluster at `level` understand the request.
-    pub fn require_level(&self, level: FeatureLevel) -> Result<()> {
-        self.query
-            .level_4_feature
-            .map_or(Ok(()), |feature| level.require(FeatureLevel::V4, feature))
     }
 
     /// The plan that must run first, if the scores depend on statistics. Its merged result goes to

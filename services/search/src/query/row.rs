@@ -1,6 +1,6 @@
 //! Result rows, their values and their sort keys.
 //!
-//! Groups of feature level 3 exchange these types, so their archived layout is fixed. Only variants
+//! Groups of two releases exchange these types, so their archived layout is fixed. Only variants
 //! may be added, at the end.
 
 use super::group::Accumulator;

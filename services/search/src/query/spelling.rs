@@ -70,8 +70,7 @@ impl Plan {
         }
         let allowed: &[&str] = &["DIALECT", "TIMEOUT", COUNT_TERMS, CORPUS];
         let args = &mut Args::new(&others);
-        let mut options =
-            Options::parse_allowed(&schema, Verb::Aggregate, &[[&[], allowed]], args)?;
+        let mut options = Options::parse_allowed(&schema, Verb::Aggregate, &[allowed], args)?;
         let mut plan = Plan::without_columns(schema, Verb::Aggregate, text, &mut options)?;
         let mut words: Vec<(Vec<u8>, Arc<Word>)> = Vec::new();
         for word in std::mem::take(&mut plan.query.words) {
@@ -103,7 +102,6 @@ impl Plan {
         );
         plan.form = Form::Corrections;
         plan.query.knn = None;
-        plan.query.level_4_feature = Some("FT.SPELLCHECK");
         // The first pass of a ranked query counts the documents.
         plan.scoring = Some(options.scoring()?);
         plan.spelling = Some(Arc::new(Spellcheck {

@@ -11,8 +11,9 @@ fn library(level: FeatureLevel) -> Fixture {
     } else {
         FIELDS
     };
-    let mut library =
-        Fixture::of(Schema::parse_at(level, &words(&format!("i SCHEMA {fields}"))).unwrap());
+    let mut library = Fixture::of(
+        Schema::parse_with_rules(level, &words(&format!("i SCHEMA {fields}"))).unwrap(),
+    );
     library.put(
         "a",
         &[
@@ -416,7 +417,7 @@ fn only_level_6_indexes_get_the_rules_of_redis() {
     let definition =
         words("i FILTER @state!='draft' SCHEMA t TEXT kind TAG SORTABLE n AS m NUMERIC");
     let results = [FeatureLevel::V4, FeatureLevel::V6].map(|level| {
-        let created = Schema::parse_at(level, &definition).unwrap();
+        let created = Schema::parse_with_rules(level, &definition).unwrap();
         let mut jobs = Fixture::of(Schema::decode(created.encoded()).unwrap());
         jobs.put("a", &[("state", b"open"), ("t", br"c\#"), ("kind", b"IT")]);
         jobs.put("b", &[("state", b"open"), ("t", b"c"), ("kind", b"it")]);

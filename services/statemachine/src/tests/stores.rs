@@ -75,7 +75,7 @@ fn requests_find_their_store() {
 }
 
 #[test]
-fn nothing_is_claimed_before_an_upgrade_is_finalized() {
+fn nothing_is_claimed_without_a_coordinator() {
     let layout = Layout {
         count: 0,
         can_claim: false,
@@ -83,7 +83,7 @@ fn nothing_is_claimed_before_an_upgrade_is_finalized() {
     };
     assert_eq!(target("define m 1 {}", layout), "Store(0)");
     assert!(target("define m 1 {} STORE root", layout).starts_with("BAD_REQUEST"));
-    assert!(target("config STORES 2", layout).starts_with("UPGRADE"));
+    assert!(target("config STORES 2", layout).starts_with("BAD_REQUEST"));
 }
 
 #[test]

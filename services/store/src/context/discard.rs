@@ -3,7 +3,6 @@
 //! A rollback does not undo these operations, so a handler must not fail after one.
 
 use super::Context;
-use crate::FeatureLevel;
 use crate::mvcc::Table;
 use crate::transaction::Op;
 
@@ -23,15 +22,13 @@ impl Context<'_> {
     }
 
     /// Removes the current keys from `start` up to `end`, from every revision at which they were
-    /// current. It makes no revision and no changes. Needs [`FeatureLevel::V6`].
+    /// current. It makes no revision and no changes.
     pub fn discard(&mut self, start: &[u8], end: &[u8]) {
-        assert!(self.level >= FeatureLevel::V6);
         self.apply(Op::Discard(start, end));
     }
 
-    /// Removes the unversioned rows from `first` through `last`. Needs [`FeatureLevel::V4`].
+    /// Removes the unversioned rows from `first` through `last`.
     pub fn discard_rows(&mut self, first: &[u8], last: &[u8]) {
-        assert!(self.level >= FeatureLevel::V4);
         self.apply(Op::DeleteRows(first, last));
     }
 }

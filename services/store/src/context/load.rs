@@ -1,19 +1,14 @@
-//! Writes that fill a store with the state of another system. They make no history, and need
-//! [`FeatureLevel::V4`].
+//! Writes that fill a store with the state of another system. They make no history.
 //!
 //! A transaction that uses them must make no other versioned write.
 
 use crate::limits::KEY_BYTES_MAX;
 use crate::transaction::Op;
-use crate::{Context, Entry, FeatureLevel, Result, Revision};
+use crate::{Context, Entry, Result, Revision};
 
 impl Context<'_> {
     /// Raises the store's revision to `revision`, and makes all earlier ones unreadable.
     pub fn start_at(&mut self, revision: Revision) {
-        assert!(
-            self.feature_level() >= FeatureLevel::V4,
-            "older releases cannot replay an import"
-        );
         self.apply(Op::StartAt(revision));
     }
 

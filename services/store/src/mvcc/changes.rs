@@ -5,7 +5,7 @@ use crate::limits::SCAN_KEYS_MAX;
 use crate::mvcc::{Table, change_position, history_key};
 use crate::transaction::{Op, Transaction};
 use crate::tree::Row;
-use crate::{Change, ChangeKind, Context, Entry, FeatureLevel, KeyRange, Revision, Store};
+use crate::{Change, ChangeKind, Context, Entry, KeyRange, Revision, Store};
 
 /// The sequence number of a revision's first deferred change. No transaction has this many changes.
 const DEFERRED_SEQUENCE_MIN: u32 = 1 << 28;
@@ -118,10 +118,6 @@ impl Context<'_> {
     /// given in order. The first call must be in the transaction that creates the revision. Until
     /// the last one, the service must hide the remaining keys and hold back watchers.
     pub fn delete_at(&mut self, key: &[u8], revision: Revision) {
-        assert!(
-            self.feature_level() >= FeatureLevel::V4,
-            "older releases cannot replay a deferred delete"
-        );
         self.apply(Op::DeleteAt {
             key,
             revision,

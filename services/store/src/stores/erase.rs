@@ -5,7 +5,7 @@ use super::{PURGE_SLICE_BYTES, StoreId, Stores};
 use crate::codec::{put_bytes, take_bytes};
 use crate::mvcc::Table;
 use crate::transaction::Op;
-use crate::{Attempt, Change, Context, FeatureLevel, KeyRange, Result};
+use crate::{Attempt, Change, Context, KeyRange, Result};
 
 /// The work of one slice, in bytes.
 const SLICE_BYTES: usize = 1024 * 1024;
@@ -178,9 +178,6 @@ impl<'a> Erasure<'a> {
         select: impl Fn(&Context<'_>, &[u8]) -> bool,
     ) {
         while let Some((position, _)) = self.newest_change(ctx, &select) {
-            if ctx.feature_level() < FeatureLevel::V4 {
-                return self.give_up();
-            }
             let bytes = ctx.stats().bytes;
             ctx.apply(Op::Forget(&position));
             self.spend(bytes.saturating_sub(ctx.stats().bytes));

@@ -4,7 +4,7 @@
 use super::{StoreId, Stores};
 use crate::mvcc::Gap;
 use crate::transaction::Op;
-use crate::{FeatureLevel, Revision, Store};
+use crate::{Revision, Store};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::SeqCst;
@@ -46,17 +46,11 @@ impl Stores {
         let last = std::mem::replace(&mut slot.store.header.revision, floor);
         let complete = slot.store.skipped_after.take().unwrap_or(last);
         self.write(id, now, |ctx| {
-            // Older releases can only refuse the lost revisions together with all earlier ones.
-            let keeps_history = ctx.feature_level() >= FeatureLevel::V6;
-            ctx.apply(if keeps_history {
-                Op::Gap(Gap {
-                    complete,
-                    last,
-                    floor,
-                })
-            } else {
-                Op::Compact(floor)
-            });
+            ctx.apply(Op::Gap(Gap {
+                complete,
+                last,
+                floor,
+            }));
             Ok(())
         });
     }

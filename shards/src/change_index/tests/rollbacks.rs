@@ -1,7 +1,6 @@
 //! Data that goes back in time without a record of it, as a volume snapshot does.
 
 use super::*;
-use store::FeatureLevel;
 use wire::error::ROLLED_BACK;
 
 impl Region {
@@ -26,11 +25,6 @@ impl World {
     }
 }
 
-fn set_level(region: &Region, level: FeatureLevel) {
-    region.shard.stores().level().set(level);
-    region.follower.stores().level().set(level);
-}
-
 /// Region 0 has counted to 11, and is then replaced by its state at 1.
 fn rolled_back_pair() -> World {
     let mut snapshot = pair();
@@ -49,13 +43,8 @@ fn rolled_back_pair() -> World {
 
 #[test]
 fn a_rolled_back_region_sends_nothing_however_often_it_writes_and_restarts() {
-    for (level, restarts) in [
-        (FeatureLevel::V5, 0),
-        (FeatureLevel::V6, 0),
-        (FeatureLevel::V6, 3),
-    ] {
+    for restarts in [0, 3] {
         let mut world = rolled_back_pair();
-        set_level(&world.regions[0], level);
         world.regions[0].run("incr n{t}");
         for _ in 0..restarts {
             world.regions[0].restart();
@@ -101,11 +90,10 @@ fn a_clone_that_no_region_connects_to_sends_nothing() {
 #[test]
 fn a_leader_that_returns_accepts_what_another_has_sent() {
     let mut world = pair();
-    set_level(&world.regions[0], FeatureLevel::V5);
     world.regions[0].restart();
     world.regions[0].run("set {t}k v");
 
-    // The second leader sends the change without writing a row, so the first keeps its cache.
+    // The second leader sends the change.
     world.regions[0].restart();
     world.reconnect_all();
     for wire in [1, 0] {
@@ -121,7 +109,7 @@ fn a_leader_that_returns_accepts_what_another_has_sent() {
 }
 
 #[test]
-fn ceilings_are_stored_from_level_6_and_leave_with_their_consumer() {
+fn ceilings_are_stored_and_leave_with_their_consumer() {
     let ceilings = |region: &mut Region| {
         region.shard.with_index(
             DB,
@@ -138,11 +126,8 @@ fn ceilings_are_stored_from_level_6_and_leave_with_their_consumer() {
     };
     let region = &mut pair().regions[0];
     region.restart();
-    for (level, expected) in [(FeatureLevel::V5, 0), (FeatureLevel::V6, 1)] {
-        set_level(region, level);
-        region.run("set {t}k v");
-        assert_eq!(ceilings(region), expected);
-    }
+    region.run("set {t}k v");
+    assert_eq!(ceilings(region), 1);
     region.edit(|definition| definition.links.clear());
     region.run("incr n{t}");
     assert_eq!(ceilings(region), 0);

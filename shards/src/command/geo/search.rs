@@ -9,7 +9,6 @@ use crate::collection::sorted_set::{Point, SortedSet};
 use crate::command::errors;
 use crate::shard::{Kind, Shard};
 use std::cmp::Ordering;
-use store::FeatureLevel;
 
 /// The number of members visited between checks of the `COUNT ... ANY` limit.
 const BATCH_MEMBERS: usize = 512;
@@ -413,10 +412,6 @@ fn search(shard: &mut Shard, call: &mut Call<'_, '_>, form: Form) {
     let Some(query) = Query::parse(call, form, set) else {
         return;
     };
-    let stores_polygon = query.polygon.is_some() && query.destination.is_some();
-    if stores_polygon && !call.has_level(shard, FeatureLevel::V6, "BYPOLYGON") {
-        return;
-    }
     let hits = set.map(|set| query.find(&set)).unwrap_or_default();
     match query.destination {
         None => reply_hits(call, &query, &hits),

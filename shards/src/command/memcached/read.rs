@@ -10,7 +10,6 @@ use crate::memcached::{END, Hit, Options, Outcome, Row, write_short_value};
 use crate::number::Digits;
 use crate::shard::{Deadline, KeyView, Kind, Shard, ShortItem, Usage};
 use crate::storage::record::earlier;
-use store::FeatureLevel;
 
 const TOO_LARGE: &[u8] = b"SERVER_ERROR out of memory writing get response\r\n";
 
@@ -240,10 +239,9 @@ fn fetch_key(
         Usage::IdleMs(ms) => Some(ms),
         Usage::Frequency(_) => None,
     });
-    // A replica logs nothing, and an older member or another region could not read the prefix.
-    let may_change_prefix = !(shard.is_passive() || shard.keeps_expired())
-        && shard.feature_level() >= FeatureLevel::V6
-        && !is_linked(shard, call);
+    // A replica logs nothing, and another region could not read the prefix.
+    let may_change_prefix =
+        !(shard.is_passive() || shard.keeps_expired()) && !is_linked(shard, call);
     let found = match options.leaves_unused {
         true => shard.peek_key(db, key, now),
         false => shard.read_key(db, key, now),

@@ -6,7 +6,6 @@ use crate::collection::ranked::sort_by_score;
 use crate::collection::sorted_set::SortedSet;
 use crate::command::errors;
 use crate::shard::{Kind, Shard};
-use store::FeatureLevel;
 
 /// The set operation.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -347,14 +346,9 @@ fn reply_combined(shard: &mut Shard, call: &mut Call<'_, '_>, operation: Operati
 }
 
 fn store(shard: &mut Shard, call: &mut Call<'_, '_>, operation: Operation) {
-    let Some((members, options)) = combine(shard, call, 2, operation, Output::Store) else {
+    let Some((members, _)) = combine(shard, call, 2, operation, Output::Store) else {
         return;
     };
-    if options.aggregate == Aggregate::Count
-        && !call.has_level(shard, FeatureLevel::V6, "AGGREGATE COUNT")
-    {
-        return;
-    }
     let scored = members.sorted();
     let target = call.key_at(shard, 1);
     if !call.may_store_scored(shard, &target, &scored) {

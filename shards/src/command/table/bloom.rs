@@ -7,7 +7,6 @@ use crate::command::properties::{Attribute, Form};
 use crate::command::spec::Flags;
 use crate::command::spec::Handler::{self, Shard};
 use crate::events::{Classes, Events};
-use store::FeatureLevel;
 
 pub(super) const GROUP: Group = Group {
     name: "bf",
@@ -88,7 +87,6 @@ const fn writes(name: &'static str, arity: i16, handler: Handler, event: &'stati
     Row::new(name, arity, handler)
         .attributes(&[Attribute::Bloom])
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::AMPLIFIES])
-        .level(FeatureLevel::V6)
         .writes(Form::Change, Events::Write(Classes::MODULE, event))
 }
 

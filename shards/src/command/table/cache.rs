@@ -12,7 +12,6 @@ use crate::command::spec::Handler::{Engine, Shard};
 use crate::command::spec::{Category, Flags, KeyAccess, KeyAccesses};
 use crate::events::Events;
 use crate::storage::record::Kind;
-use store::FeatureLevel;
 use wire::Args;
 
 pub(super) const GROUP: Group = Group {
@@ -28,7 +27,6 @@ const COMMANDS: &[Row] = &[
         .flags(&[Flags::WRITE, Flags::DENYOOM])
         .key(1, UPDATE)
         .writes(Form::Outcome, Events::None)
-        .level(FeatureLevel::V6)
         .attributes(&[Attribute::SetsItemPrefix])
         .docs(
             "key prefix",
@@ -83,7 +81,6 @@ const COMMANDS: &[Row] = &[
         .flags(&[Flags::WRITE, Flags::DENYOOM])
         .key(1, OVERWRITE)
         .writes(Form::Outcome, Events::Custom(setex_events))
-        .level(FeatureLevel::V6)
         .attributes(&[Attribute::UsesFillLease])
         .uses_value(|_| false)
         .docs(

@@ -9,7 +9,6 @@ use crate::command::Handler::{Engine, Shard};
 use crate::command::properties::{Action, Attribute, Form};
 use crate::command::{Category, Flags, KeyAccess, sinks};
 use crate::events::Events;
-use store::FeatureLevel;
 use wire::Args;
 
 pub(super) const GROUP: Group = Group {
@@ -101,7 +100,6 @@ const SINK: &[Row] = &[
     Row::new("sink|discard", 3, Shard(sinks::discard))
         .about("7.4.0", "O(1)")
         .flags(&[Flags::WRITE])
-        .level(FeatureLevel::V6)
         .key(2, &[KeyAccess::RM, KeyAccess::Delete])
         .attributes(&[Attribute::PassesFences])
         .writes(Form::Outcome, Events::None)

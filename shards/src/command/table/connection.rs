@@ -209,7 +209,6 @@ const GATEWAY: &[Row] = &[
             Flags::SKIP_SLOWLOG,
         ])
         .attributes(&[Attribute::ChangesDefinitions])
-        .level(store::FeatureLevel::V4)
         .docs(
             "count",
             "Records the number of state machine stores that a namespace has claimed.",

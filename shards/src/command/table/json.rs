@@ -7,7 +7,6 @@ use crate::command::properties::{Attribute, Form};
 use crate::command::spec::{Flags, Handler, KeyAccess, Spread};
 use crate::events::{Classes, Events};
 use crate::value::json::{Kind, Operation};
-use store::FeatureLevel;
 
 pub(super) const GROUP: Group = Group {
     name: "json",
@@ -129,7 +128,6 @@ const COMMANDS: &[Row] = &[
         .keys(1, -1, 3, UPDATE)
         .spread(Spread::Borrow)
         .copied_bytes(Some(copies::of_mset))
-        .level(FeatureLevel::V4)
         .writes(Form::Outcome, Events::Write(Classes::MODULE, "json.mset"))
         .docs(
             "(key path value)...",
@@ -164,7 +162,6 @@ const COMMANDS: &[Row] = &[
         GROWS,
         READ_UPDATE,
     )
-    .level(FeatureLevel::V6)
     .docs(
         "key path value:double",
         "Raises the JSON numbers at a path to a power.",
@@ -256,7 +253,6 @@ const fn writes(
         .about("8.0.0", PER_VALUE)
         .flags(flags)
         .key(1, access)
-        .level(FeatureLevel::V4)
         .writes(Form::Change, Events::Write(Classes::MODULE, name))
 }
 

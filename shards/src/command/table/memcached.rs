@@ -8,7 +8,6 @@ use crate::command::properties::{Attribute, Form};
 use crate::command::spec::Handler::Shard;
 use crate::command::spec::{Category, Flags, KeyAccess, Spread};
 use crate::events::{Classes, Events};
-use store::FeatureLevel;
 
 pub(super) const GROUP: Group = Group {
     name: "memcached",
@@ -29,7 +28,6 @@ const COMMANDS: &[Row] = &[
         .flags(&[WRITES, Flags::DENYOOM])
         .key(1, READ_UPDATE)
         .writes(Form::Outcome, Events::None)
-        .level(FeatureLevel::V6)
         .docs(
             "key parameters",
             "Serves mg with N or R; only on the memcached port.",
@@ -38,7 +36,6 @@ const COMMANDS: &[Row] = &[
         .flags(&[WRITES])
         .key(1, DELETE)
         .writes(Form::Outcome, Events::None)
-        .level(FeatureLevel::V6)
         .uses_value(write::uses_value)
         .docs(
             "key parameters",
@@ -58,7 +55,6 @@ const COMMANDS: &[Row] = &[
         .keys(2, -1, 1, READ_UPDATE)
         .spread(Spread::Gather)
         .writes(Form::Outcome, EXPIRE)
-        .level(FeatureLevel::V6)
         .docs(
             "expiry key...",
             "Serves gat and gats; only on the memcached port.",
@@ -81,7 +77,6 @@ const COMMANDS: &[Row] = &[
         .flags(&[WRITES, Flags::DENYOOM])
         .key(1, READ_UPDATE)
         .writes(Form::Outcome, Events::Write(Classes::STRING, "incrby"))
-        .level(FeatureLevel::V6)
         .docs(
             "key parameters",
             "Serves incr, decr and ma; only on the memcached port.",
@@ -107,7 +102,6 @@ const COMMANDS: &[Row] = &[
         .flags(&[WRITES, Flags::DENYOOM])
         .key(1, UPDATE)
         .writes(Form::Outcome, Events::Write(Classes::STRING, "set"))
-        .level(FeatureLevel::V6)
         .uses_value(write::uses_value)
         .needs_keys(write::is_conditional)
         .docs(
@@ -118,7 +112,6 @@ const COMMANDS: &[Row] = &[
         .flags(&[WRITES, Flags::MAY_GROW])
         .key(1, READ_UPDATE)
         .writes(Form::Outcome, EXPIRE)
-        .level(FeatureLevel::V6)
         .docs(
             "key parameters",
             "Serves touch and mg with T; only on the memcached port.",

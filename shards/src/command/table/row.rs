@@ -176,7 +176,11 @@ impl Row {
         self
     }
 
-    /// Declares the feature level of a write that older members cannot replay.
+    /// Declares the feature level of a write that the previous release cannot replay.
+    #[expect(
+        dead_code,
+        reason = "no command is newer than the previous release yet"
+    )]
     pub(super) const fn level(mut self, level: FeatureLevel) -> Row {
         self.properties.level = level;
         self

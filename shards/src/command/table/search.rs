@@ -9,7 +9,6 @@ use crate::command::spec::Handler::{Engine, Shard};
 use crate::command::spec::{Category, Flags};
 use crate::command::{sorted_sets, suggestions};
 use crate::events::{Classes, Events};
-use store::FeatureLevel;
 
 const READS: &[Flags] = &[Flags::READONLY, Flags::NOSCRIPT];
 const DEFINES: &[Flags] = &[Flags::WRITE, Flags::DENYOOM, Flags::NOSCRIPT];
@@ -181,7 +180,6 @@ const COMMANDS: &[Row] = &[
         .about("7.4.0", "O(log n)")
         .flags(&[Flags::WRITE, Flags::DENYOOM])
         .key(1, UPDATE)
-        .level(FeatureLevel::V4)
         .writes(Form::Outcome, Events::Write(Classes::SORTED_SET, "zadd"))
         .docs(
             "key text score:double [INCR] [PAYLOAD payload]",
@@ -191,7 +189,6 @@ const COMMANDS: &[Row] = &[
         .about("7.4.0", "O(log n)")
         .flags(&[Flags::WRITE])
         .key(1, DELETE)
-        .level(FeatureLevel::V4)
         .writes(Form::Outcome, Events::Shrink(Classes::SORTED_SET, "zrem"))
         .docs("key text", "Removes an auto-completion suggestion."),
     Row::new("ft.sugget", -3, Shard(suggestions::get))

@@ -7,7 +7,7 @@ use super::row::{Group, Row};
 use crate::command::properties::Attribute;
 use crate::command::spec::{Category, Flags, Handler, Spread};
 use services::SERVICES;
-use store::{FeatureLevel, Scope};
+use store::Scope;
 
 /// The `@dangerous` commands: they destroy a whole queue or database, or history, or change how
 /// long history is kept.
@@ -36,21 +36,6 @@ const AUDITED: &[&str] = &[
     "sm.define",
     "sm.flush",
 ];
-
-/// The writes that the release of level 3 does not have.
-const LEVEL_4: &[&str] = &[
-    "kv.import",
-    "kv.ingest",
-    "sql.clock",
-    "sql.finish",
-    "sql.prepare",
-    "sql.resolve",
-    "sql.stores",
-    "sql.sweep",
-];
-
-/// Those that the release of level 5 does not have.
-const LEVEL_6: &[&str] = &["sql.run"];
 
 const COUNT: usize = {
     let mut count = 0;
@@ -129,13 +114,6 @@ const fn row(group: &'static str, command: &store::Command) -> Row {
         &[Attribute::Audited]
     } else {
         &[]
-    })
-    .level(if contains(LEVEL_6, command.name) {
-        FeatureLevel::V6
-    } else if contains(LEVEL_4, command.name) {
-        FeatureLevel::V4
-    } else {
-        FeatureLevel::OLDEST
     })
     .group(group)
     .about("7.4.0", command.complexity)

@@ -12,7 +12,6 @@ use crate::command::streams;
 use crate::events::{Classes, Events, KeyChange};
 use crate::modified_keys::Fate;
 use crate::storage::record::Kind;
-use store::FeatureLevel;
 
 pub(super) const GROUP: Group = Group {
     name: "stream",
@@ -68,7 +67,6 @@ const COMMANDS: &[Row] = &[
         .about("8.6.0", "O(n) in the messages that are forgotten")
         .flags(&[Flags::WRITE, Flags::FAST])
         .key(1, UPDATE)
-        .level(FeatureLevel::V6)
         .writes(Form::Dispensable, Events::None)
         .docs(
             "key [IDMP-DURATION idmp-duration:integer] [IDMP-MAXSIZE idmp-maxsize:integer]",
@@ -109,7 +107,6 @@ const COMMANDS: &[Row] = &[
         .about("8.6.2", "O(log n)")
         .flags(FAST_WRITE_DENYOOM)
         .key(1, UPDATE)
-        .level(FeatureLevel::V6)
         .writes(Form::Dispensable, Events::None)
         .docs(
             "key pid iid stream-id",
@@ -126,7 +123,6 @@ const COMMANDS: &[Row] = &[
         .about("8.8.0", "O(log n) for each entry")
         .flags(&[Flags::WRITE, Flags::FAST, Flags::MAY_GROW])
         .key(1, UPDATE)
-        .level(FeatureLevel::V6)
         .writes(Form::Outcome, Events::None)
         .docs(
             "key group (SILENT | FAIL | FATAL) IDS numids:integer id... [RETRYCOUNT count] [FORCE]",

@@ -11,7 +11,6 @@ use crate::command::spec::Handler::Shard;
 use crate::command::spec::{Category, Flags, Handler, KeyAccess, KeyAccesses, Spread};
 use crate::command::{counters, increx, lcs, strings};
 use crate::events::{Classes, Events, KeyChange};
-use store::FeatureLevel;
 use wire::Args;
 
 pub(super) const GROUP: Group = Group {
@@ -134,7 +133,6 @@ const COMMANDS: &[Row] = &[
         .about("8.8.0", "O(1)")
         .flags(FAST_WRITE_DENYOOM)
         .key(1, READ_UPDATE)
-        .level(FeatureLevel::V6)
         .writes(Form::Outcome, Events::Custom(increx_events))
         .docs(
             "key [BYFLOAT float:double | BYINT integer:integer] [SATURATE] [LBOUND lowerbound] \

@@ -8,7 +8,6 @@ use crate::storage::heap::Heap;
 use crate::value::string::NeverLarge;
 use crate::value::{Stored, Type, UnpackContext, ValueType};
 use std::io::{self, Write};
-use store::FeatureLevel;
 
 /// The RDB encodings with options, and with an expansion rate.
 const VERSION_WITH_OPTIONS: u64 = 2;
@@ -23,7 +22,6 @@ impl ValueType for BloomType {
 
     const NAME: &'static str = "MBbloom--";
     const EXTENSION_CODE: Option<u64> = Some(2);
-    const LEVEL: FeatureLevel = FeatureLevel::V6;
     const RDB_MODULE: Option<u64> = Some(rdb::module_id(b"MBbloom--", VERSION));
 
     fn is_valid(packed: &[u8]) -> bool {

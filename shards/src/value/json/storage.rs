@@ -11,7 +11,6 @@ use crate::storage::heap::Heap;
 use crate::storage::record::{Record, Tag};
 use crate::value::{Large, LargeValue, Stored, Type, UnpackContext, ValueType};
 use std::io::{self, Write};
-use store::FeatureLevel;
 
 /// The extension code, which is also the whole prefix of a record's value.
 const CODE: u8 = 1;
@@ -23,7 +22,6 @@ impl ValueType for JsonType {
 
     const NAME: &'static str = "ReJSON-RL";
     const EXTENSION_CODE: Option<u64> = Some(CODE as u64);
-    const LEVEL: FeatureLevel = FeatureLevel::V4;
     /// Version 3 is the document as JSON text.
     const RDB_MODULE: Option<u64> = Some(rdb::module_id(b"ReJSON-RL", 3));
 

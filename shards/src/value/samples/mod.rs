@@ -7,7 +7,6 @@ use super::{LargeValue, Stored, UnpackContext, ValueType};
 use crate::collection::PackLimits;
 use crate::collection::undo::UndoLog;
 use crate::storage::heap::Heap;
-use store::FeatureLevel;
 
 const PACKED_LEN_MAX: usize = 8;
 
@@ -18,7 +17,6 @@ impl ValueType for SamplesType {
 
     const NAME: &'static str = "samples";
     const EXTENSION_CODE: Option<u64> = Some(300);
-    const LEVEL: FeatureLevel = FeatureLevel::V4;
     const RDB_MODULE: Option<u64> = Some(0xB1A9_A995_EB3E_B400);
 
     fn is_valid(packed: &[u8]) -> bool {

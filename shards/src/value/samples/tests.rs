@@ -10,6 +10,7 @@ use crate::shard::{Deadline, Expiry, Shard, ShardConfig};
 use crate::snapshot::{SnapshotItem, Step, Tally};
 use crate::storage::record::Tag;
 use crate::value::{Large, Type};
+use store::FeatureLevel;
 use wire::{Args, Proto, Reply, Span};
 
 const DB: Db = Db(0);
@@ -167,8 +168,8 @@ fn every_type_has_its_own_codes() {
             "{value_type:?}"
         );
         assert!(
-            code.is_none() || value_type.level() > FeatureLevel::OLDEST,
-            "older members do not know {value_type:?}"
+            matches!(code, None | Some(1 | 2 | 300)) || value_type.level() > FeatureLevel::OLDEST,
+            "the previous release does not know {value_type:?}"
         );
         assert!(
             code.is_none()
@@ -405,9 +406,10 @@ fn restore_obeys_the_feature_level() {
     let mut payload = Vec::new();
     shard.encode_value(DB, &shard.key(b"k"), NOW, &mut payload);
     let request = [&b"RESTORE"[..], b"k", b"0", &payload];
-    target.stores().level().set(FeatureLevel::V3);
+    let required = FeatureLevel::OLDEST;
+    target.stores().level().set(FeatureLevel(required.0 - 1));
     assert!(send(&mut target, &request).starts_with("-UPGRADE") && read(&target, b"k").is_none());
-    target.stores().level().set(FeatureLevel::V4);
+    target.stores().level().set(required);
     assert_eq!(send(&mut target, &request), "+OK");
 }
 

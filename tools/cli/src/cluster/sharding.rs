@@ -280,15 +280,11 @@ pub(super) fn backup(report: &Value) -> (String, bool) {
     let rows = items(&report["groups"])
         .iter()
         .map(|group| [cell(&group["name"]), cell(&group["backup"])]);
-    let mut text = format!(
+    let text = format!(
         "{}\nCreated cluster backup {}.\n",
         table(["GROUP", "BACKUP"], rows),
         cell(&report["id"])
     );
-    if report["restore_point_ms"].is_null() {
-        text += "Warning: each group is from a slightly different moment. Run `corewheel cluster \
-            finalize-upgrade` for consistent backups.\n";
-    }
     (text, true)
 }
 

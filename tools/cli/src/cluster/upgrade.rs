@@ -41,10 +41,7 @@ impl UpgradeOptions {
 pub(super) fn notice(status: &Value) -> String {
     let level = &status["feature_level"];
     let highest = &status["highest_feature_level"];
-    // A new cluster without `disk-limit` starts at level 4, and has no use for level 5.
-    if level.as_u64() >= highest.as_u64()
-        || (*level == 4 && *highest == 5)
-        || status["members"].as_array().is_some_and(Vec::is_empty)
+    if level.as_u64() >= highest.as_u64() || status["members"].as_array().is_some_and(Vec::is_empty)
     {
         return String::new();
     }

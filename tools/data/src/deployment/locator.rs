@@ -57,7 +57,7 @@ impl Locator {
             if mode != Some("cluster") && !is_member(&peer.info("replication")?) {
                 return Ok(None);
             }
-            seeds[0] = main_port_of(&seeds[0], peer, info)?;
+            seeds[0] = main_port_of(&seeds[0], info);
             Kind::Corewheel { known: None }
         } else if mode == Some("cluster") {
             Kind::RedisCluster
@@ -121,17 +121,10 @@ fn is_member(replication_info: &str) -> bool {
 }
 
 /// The main port of the Corewheel server at `endpoint`, which may be a per-core port.
-fn main_port_of(endpoint: &Endpoint, peer: &mut Peer, info: &str) -> Result<Endpoint, ToolError> {
-    // Release 0.2.0 reports the main port as `tcp_port`. Its sharded main ports say "cluster" too,
-    // but allow `SELECT`.
-    let port = match field(info, "main_port") {
-        None if matches!(peer.call(&[b"SELECT", b"1"])?, Answer::Error(_)) => {
-            field(info, "tcp_port")
-        }
-        port => port,
-    };
-    let main = port.and_then(|port| endpoint.redirected(&format!(":{port}")));
-    Ok(main.unwrap_or_else(|| endpoint.clone()))
+fn main_port_of(endpoint: &Endpoint, info: &str) -> Endpoint {
+    field(info, "main_port")
+        .and_then(|port| endpoint.redirected(&format!(":{port}")))
+        .unwrap_or_else(|| endpoint.clone())
 }
 
 fn only_monitored_name(sentinel: &mut Peer) -> Result<Vec<u8>, ToolError> {

@@ -5,10 +5,10 @@
 
 use config::baseline::{RuntimeChange, SettingsBaseline};
 use config::settings::Settings;
+use engine::net::hot_restart::RestartMessage;
 use engine::runtime::server::Server;
 use engine::shared_state::SharedState;
 use netio::fd_passing::MESSAGE_BYTES_MAX;
-use serde::{Deserialize, Serialize};
 use shards::PackLimits;
 use std::convert::Infallible;
 use std::os::fd::OwnedFd;
@@ -16,17 +16,6 @@ use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use telemetry::logging;
 use upstream::{Answer, Peer};
-
-/// `RestartMessage::Ended` with a field that the released type lacks. Older releases ignore that
-/// field, and do not send it.
-#[derive(Serialize, Deserialize)]
-enum LastMessage {
-    Ended {
-        said: u64,
-        #[serde(default)]
-        settings: Vec<RuntimeChange>,
-    },
-}
 
 /// Fails if the changes would not fit in the message.
 pub(super) fn check_size(shared: &SharedState, running: &Settings) -> Result<(), String> {
@@ -57,12 +46,6 @@ pub(super) fn encode_ended(shared: &SharedState, running: &Settings) -> Vec<u8> 
     }
 }
 
-/// The changes in the old process's last message.
-pub(super) fn decode_ended(message: &[u8]) -> serde_json::Result<Vec<RuntimeChange>> {
-    let LastMessage::Ended { settings, .. } = serde_json::from_slice(message)?;
-    Ok(settings)
-}
-
 fn changes_in(shared: &SharedState, running: &Settings) -> Vec<RuntimeChange> {
     shared
         .settings_baseline
@@ -72,7 +55,7 @@ fn changes_in(shared: &SharedState, running: &Settings) -> Vec<RuntimeChange> {
 }
 
 fn encode(final_offset: u64, changes: &[RuntimeChange]) -> Vec<u8> {
-    serde_json::to_vec(&LastMessage::Ended {
+    serde_json::to_vec(&RestartMessage::Ended {
         said: final_offset,
         settings: changes.to_vec(),
     })
