@@ -221,7 +221,9 @@ def server_commands(r):
     assert 1000 <= r.memory_usage("m") <= 3000 and r.memory_usage("nothing") is None
     assert isinstance(r.memory_stats(), dict)
     assert isinstance(r.module_list(), list)
-    assert r.lastsave() is not None or True
+    # Before the first snapshot, LASTSAVE is the start time. It and the uptime are both rounded down to seconds.
+    started = time.time() - r.info("server")["uptime_in_seconds"]
+    assert started - 2 <= r.lastsave().timestamp() <= time.time()
     assert r.wait(0, 10) == 0
     histogram = r.execute_command("LATENCY", "HISTOGRAM", "set")
     assert histogram is not None
