@@ -55,7 +55,7 @@ def counted(name, suite, folder, area, reference):
         else:
             with Server(reference) as server:
                 found = suite.run(folder, server.port, area)
-            with silence.Server() as server:
+            with silence.Server(is_redis8=getattr(suite, "NEEDS_RESP3", False)) as server:
                 passed = found.passed - suite.run(folder, server.port, area).passed
         if found.interruption:
             sys.exit(f"{name} {area}: the reference run ended early: {found.interruption}")

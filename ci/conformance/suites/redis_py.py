@@ -1,6 +1,7 @@
 """redis-py's own tests, out of its source package, in both versions of the protocol.
 
-Its files are the areas. Left out are those that need a Redis newer than the reference, modules, a cluster, TLS or sentinels of their own.
+Its files are the areas. Left out are those that need a Redis newer than the reference, modules, a cluster, TLS or sentinels of their own,
+and those in which no test tells a working server from one that only returns errors.
 """
 
 import os
@@ -10,10 +11,13 @@ import sys
 from conformance.suites import sources
 from judge import suite_output
 
-VERSION = "5.0.8"
-SHA256 = "0c5b10d387568dfe0698c6fad6615750c24170e548ca2deac10c649d463e9870"
-NEEDS = ["pytest==8.3.4", "pytest-asyncio==0.23.8", "pytest-timeout==2.3.1", "packaging==24.2", "mock==5.1.0", "numpy==2.2.1"]
+VERSION = "8.2.1"
+SHA256 = "5006c60d5f9d2e907cd8e6c6c86353cac4e98373a3325f12bbfca8d160c5f9c7"
+# NumPy 2.5 needs Python 3.12, and Debian 12 has 3.11.
+NEEDS = ["pytest==9.2.0", "pytest-asyncio==1.5.0", "pytest-timeout==2.4.0", "packaging==26.4", "mock==5.2.0", "numpy==2.4.6"]
 SECONDS_MAX = 150
+# The suite's own setup connects in RESP3, whichever protocol it tests.
+NEEDS_RESP3 = True
 
 FILES = """
     test_commands test_connection_pool test_encoding test_function test_lock test_monitor
@@ -22,19 +26,17 @@ FILES = """
     test_asyncio/test_scripting
 """.split()
 AREAS = [f"{file} RESP{protocol}" for protocol in (2, 3) for file in FILES]
-# In RESP2 no test of these files tells a working server from one that only returns errors.
-AREAS += ["test_connection RESP3", "test_multiprocessing RESP3"]
 
 
 def fetch(home, version=VERSION, sha256=SHA256, needs=NEEDS):
-    """Puts the suite and what it needs under `home`, once."""
+    """Puts the suite and what it needs under `home`."""
     folder = os.path.join(home, f"redis-{version}")
     if not os.path.isdir(folder):
         sources.from_pypi("redis", version, sha256, home)
     python = os.path.join(home, "venv/bin/python")
     if not os.path.exists(python):
         subprocess.run([sys.executable, "-m", "venv", os.path.dirname(os.path.dirname(python))], check=True)
-        subprocess.run([python, "-m", "pip", "install", "--quiet", *needs], check=True)
+    subprocess.run([python, "-m", "pip", "install", "--quiet", *needs], check=True)
     return folder
 
 

@@ -5,7 +5,7 @@ from judge.known_failures import Run
 
 VERSION = "8.2.1"
 SHA256 = "5006c60d5f9d2e907cd8e6c6c86353cac4e98373a3325f12bbfca8d160c5f9c7"
-NEEDS = [*redis_py.NEEDS, "ujson==5.10.0"]
+NEEDS = [*redis_py.NEEDS, "ujson==6.1.0"]
 HAS_REFERENCE = False
 
 AREAS = [f"{file} RESP{protocol}" for protocol in (2, 3) for file in ("test_json", "test_asyncio/test_json")]
