@@ -40,9 +40,7 @@ class AsyncConnection:
         return await self._connection.read_response(timeout=timeout_s)
 
     async def is_clean(self) -> bool:
-        # redis-py 8 renamed the method.
-        can_read = getattr(self._connection, "can_read", None) or self._connection.can_read_destructive
-        return not await can_read()
+        return not await self._connection.can_read()
 
     async def close(self) -> None:
         await self._connection.disconnect(nowait=True)
