@@ -19,7 +19,7 @@ import urllib.request
 
 from judge.server import free_port
 
-MOTO = "moto[s3]==5.2.5 flask flask-cors"
+MOTO = "moto[s3]==5.2.7 flask flask-cors"
 HOME = pathlib.Path(__file__).resolve().parents[2] / "target" / "s3-server"
 START_SECONDS_MAX = 60
 

@@ -21,7 +21,7 @@ ALERTS = os.path.join(ROOT, "packaging", "observe", "alerts.yaml")
 PLAIN = os.path.join(ROOT, "packaging", "kubernetes", "corewheel.yaml")
 WANTED = ["helm-python-sdk==0.2.2", "kubernetes-validate==1.37.0", "PyYAML==6.0.5"]
 # The oldest that Chart.yaml names, and one of today.
-VERSIONS = ("1.25", "1.34")
+VERSIONS = ("1.25", "1.37")
 
 HEAD = """\
 # Generated from the chart by `python3 ci/package/chart.py --write`, for use without Helm.
