@@ -110,7 +110,6 @@ const PURE: &[Pure] = &[
 /// The only paths that may contain `unsafe`.
 const UNSAFE_PATHS: &[&str] = &[
     "netio/",                    // the kernel's interfaces
-    "engine/base/src/mesh/spsc", // SPSC queues between cores
     "engine/src/memory/alloc",   // calls to mimalloc
     "loadgen/src/machine",       // the load generator's thread pinning
     "loadgen/src/port/",         // the load generator's sockets
@@ -279,7 +278,6 @@ mod tests {
         check_findings(
             &[
                 ("netio/src/uring.rs", text),
-                ("engine/base/src/mesh/spsc.rs", text),
                 ("shards/src/storage/table/bucket.rs", text),
             ],
             &[],

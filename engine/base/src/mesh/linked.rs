@@ -1,10 +1,10 @@
-//! An unbounded, lock-free single-producer single-consumer queue: a chain of [`spsc`] rings.
+//! An unbounded, lock-free single-producer single-consumer queue: a chain of [`rtrb`] rings.
 //!
 //! The last free slot of a ring is reserved for the link to the next one. A receiver that keeps up
 //! therefore stays on one ring, and nothing is allocated. The first ring has only that slot, so a
 //! queue that is never used is small.
 
-use crate::mesh::spsc;
+use rtrb::{Consumer, Producer, RingBuffer};
 
 /// The slots of each ring after the first.
 const RING_SLOTS: usize = 8;
@@ -12,17 +12,17 @@ const RING_SLOTS: usize = 8;
 enum Slot<T> {
     Element(T),
     /// The rest of the queue, which is never empty.
-    Link(spsc::Receiver<Slot<T>>),
+    Link(Consumer<Slot<T>>),
 }
 
 /// The producer end.
-pub(super) struct Sender<T>(spsc::Sender<Slot<T>>);
+pub(super) struct Sender<T>(Producer<Slot<T>>);
 
 /// The consumer end.
-pub(super) struct Receiver<T: Send>(spsc::Receiver<Slot<T>>);
+pub(super) struct Receiver<T: Send>(Consumer<Slot<T>>);
 
 pub(super) fn queue<T: Send>() -> (Sender<T>, Receiver<T>) {
-    let (sender, receiver) = spsc::queue(1);
+    let (sender, receiver) = RingBuffer::new(1);
     (Sender(sender), Receiver(receiver))
 }
 
@@ -30,7 +30,8 @@ impl<T: Send> Sender<T> {
     /// Enqueues an element. The receiver can see it immediately.
     #[inline]
     pub(super) fn send(&mut self, element: T) {
-        if self.0.has_free_slots(2) {
+        // Only `slots` reads the receiver's cache line.
+        if self.0.cached_slots() >= 2 || self.0.slots() >= 2 {
             put(&mut self.0, Slot::Element(element));
         } else {
             self.send_in_new_ring(element);
@@ -39,7 +40,7 @@ impl<T: Send> Sender<T> {
 
     #[cold]
     fn send_in_new_ring(&mut self, element: T) {
-        let (mut sender, receiver) = spsc::queue(RING_SLOTS);
+        let (mut sender, receiver) = RingBuffer::new(RING_SLOTS);
         // The element comes first, so that a queue that holds only a link is not empty.
         put(&mut sender, Slot::Element(element));
         put(&mut self.0, Slot::Link(receiver));
@@ -48,8 +49,8 @@ impl<T: Send> Sender<T> {
 }
 
 #[inline]
-fn put<T: Send>(ring: &mut spsc::Sender<T>, slot: T) {
-    assert!(ring.send(slot).is_ok(), "the caller has seen a free slot");
+fn put<T: Send>(ring: &mut Producer<T>, slot: T) {
+    assert!(ring.push(slot).is_ok(), "the caller has seen a free slot");
 }
 
 impl<T: Send> Receiver<T> {
@@ -57,7 +58,7 @@ impl<T: Send> Receiver<T> {
     #[inline]
     pub(super) fn receive(&mut self) -> Option<T> {
         loop {
-            match self.0.receive()? {
+            match self.0.pop().ok()? {
                 Slot::Element(element) => return Some(element),
                 Slot::Link(next) => self.0 = next,
             }

@@ -2,7 +2,7 @@
 //!
 //! | Module | Role |
 //! | --- | --- |
-//! | `linked` | An unbounded queue from one core to another, made of [`spsc`] rings |
+//! | `linked` | An unbounded queue from one core to another, made of SPSC rings |
 //! | [`batch`] | The element of such a queue: one event-loop iteration's messages to one core |
 //! | `sequencer` | The request order, in which every core executes request batches |
 //! | [`endpoint`] | One core's queues, with backpressure and wakeups |
@@ -36,4 +36,3 @@ pub mod direct_reply;
 pub mod endpoint;
 mod linked;
 mod sequencer;
-pub mod spsc;
