@@ -3,7 +3,12 @@
 //! `INCRBYFLOAT` is defined by this arithmetic: with 53 bits, 10.5 + 0.1 would not print as 10.6.
 //! The implementation uses integers only, so every machine, replay and replica produces the same
 //! bytes. Every operation rounds to nearest, ties to even. NaN is never parsed or returned.
+//!
+//! `rustc_apfloat` converts long and hexadecimal numbers. Short ones and sums are computed here,
+//! because they are on the path of a request.
 
+use rustc_apfloat::Float;
+use rustc_apfloat::ieee::X87DoubleExtended;
 use std::cmp::Ordering;
 use std::fmt;
 use wire::number::parse_u64;
@@ -153,9 +158,7 @@ fn parse_decimal(text: &[u8]) -> Option<LongDouble> {
         return None;
     }
     let power = exponent - digits.after_point;
-    let value = scale_short(&digits.significant, power)
-        .unwrap_or_else(|| scale_long(&digits.significant, power));
-    (value.mantissa != 0).then_some(value)
+    scale_short(&digits.significant, power).or_else(|| scale_long(&digits.significant, power))
 }
 
 /// `digits * 10^power`, computed in 128 bits. `None` unless both factors fit in 64 bits. The first
@@ -177,36 +180,29 @@ fn scale_short(digits: &[u8], power: i64) -> Option<LongDouble> {
 }
 
 /// `digits * 10^power`, for any number of digits.
-fn scale_long(digits: &[u8], power: i64) -> LongDouble {
-    let mut numerator = Natural::of_decimal(digits);
-    let mut denominator = Natural::one();
-    if power >= 0 {
-        &mut numerator
-    } else {
-        &mut denominator
-    }
-    .mul_pow10(power.unsigned_abs());
-    numerator.divide(denominator)
+fn scale_long(digits: &[u8], power: i64) -> Option<LongDouble> {
+    parse_normalized(&format!("{}e{power}", digits.escape_ascii()))
 }
 
 /// Parses hexadecimal digits with an optional point and an optional binary exponent.
 fn parse_hexadecimal(text: &[u8]) -> Option<LongDouble> {
-    const DIGITS_MAX: usize = 31;
     let (digits, exponent) = split_number(text, u8::is_ascii_hexdigit, b'p')?;
     if digits.significant.is_empty() {
         return Some(LongDouble::ZERO);
     }
-    let (retained, dropped) = digits
-        .significant
-        .split_at(digits.significant.len().min(DIGITS_MAX));
-    let value = retained.iter().fold(0u128, |value, digit| {
-        value << 4 | u128::from(char::from(*digit).to_digit(16).unwrap_or(0))
-    });
-    let sticky = dropped.iter().any(|digit| *digit != b'0');
-    let power =
-        (exponent + 4 * (dropped.len() as i64 - digits.after_point)).clamp(-1_000_000, 1_000_000);
-    let value = rounded(value, sticky, power as i32);
-    (value.mantissa != 0 || !value.is_finite()).then_some(value)
+    let power = exponent - 4 * digits.after_point;
+    parse_normalized(&format!("0x{}p{power}", digits.significant.escape_ascii()))
+}
+
+/// Parses a positive number that has no point. `None` on overflow or underflow.
+fn parse_normalized(text: &str) -> Option<LongDouble> {
+    let value: X87DoubleExtended = text.parse().ok()?;
+    if !value.is_finite_non_zero() {
+        return None;
+    }
+    let exponent = value.ilogb() + 1 - u64::BITS as i32;
+    let mantissa = value.scalbn(-exponent).to_u128(u64::BITS as usize).value;
+    Some(rounded(mantissa, false, exponent))
 }
 
 struct Digits {
@@ -324,9 +320,14 @@ impl fmt::Display for LongDouble {
         }
         let sign = if self.negative { "-" } else { "" };
         if self.exponent >= 0 {
-            let mut whole = Natural(vec![self.mantissa]);
-            whole.shift_left(self.exponent as u32);
-            return write!(out, "{sign}{}", whole.into_decimal());
+            // With this precision and padding, every digit is written, and no exponent.
+            const DIGITS: usize = DECIMAL_EXPONENT_MAX as usize;
+            let mantissa = X87DoubleExtended::from_u128(self.mantissa.into()).value;
+            return write!(
+                out,
+                "{sign}{:DIGITS$.DIGITS$}",
+                mantissa.scalbn(self.exponent)
+            );
         }
         let scaled = u128::from(self.mantissa) * SCALE;
         let dropped = self.exponent.unsigned_abs();
@@ -351,124 +352,6 @@ impl fmt::Display for LongDouble {
     }
 }
 
-/// An arbitrary-precision unsigned integer, least significant limb first, with just enough
-/// arithmetic for parsing and printing. The input length limit bounds its size.
-#[derive(Clone)]
-struct Natural(Vec<u64>);
-
-impl Natural {
-    fn one() -> Natural {
-        Natural(vec![1])
-    }
-
-    fn of_decimal(digits: &[u8]) -> Natural {
-        let mut value = Natural(Vec::new());
-        for chunk in digits.chunks(18) {
-            let number = chunk
-                .iter()
-                .fold(0u64, |number, digit| number * 10 + u64::from(digit - b'0'));
-            value.mul_add(10u64.pow(chunk.len() as u32), number);
-        }
-        value
-    }
-
-    fn mul_pow10(&mut self, mut power: u64) {
-        while power > 0 {
-            let step = power.min(18);
-            self.mul_add(10u64.pow(step as u32), 0);
-            power -= step;
-        }
-    }
-
-    fn mul_add(&mut self, factor: u64, addend: u64) {
-        let mut carry = addend;
-        for limb in &mut self.0 {
-            let wide = u128::from(*limb) * u128::from(factor) + u128::from(carry);
-            *limb = wide as u64;
-            carry = (wide >> 64) as u64;
-        }
-        if carry != 0 {
-            self.0.push(carry);
-        }
-    }
-
-    fn bits(&self) -> u32 {
-        let zeros = self.0.iter().rev().take_while(|limb| **limb == 0).count();
-        match self.0.get(self.0.len().wrapping_sub(zeros + 1)) {
-            None => 0,
-            Some(top) => (self.0.len() - zeros) as u32 * 64 - top.leading_zeros(),
-        }
-    }
-
-    fn shift_left(&mut self, bits: u32) {
-        let limbs = (bits / 64) as usize;
-        let bits = bits % 64;
-        if bits > 0 {
-            self.mul_add(1 << bits, 0);
-        }
-        self.0.splice(0..0, std::iter::repeat_n(0, limbs));
-    }
-
-    /// The rounded quotient. 67 steps of long division yield more bits than the mantissa holds, and
-    /// the remainder gives the sticky bit.
-    fn divide(mut self, mut divisor: Natural) -> LongDouble {
-        const QUOTIENT_BITS: u32 = 67;
-        let scale = QUOTIENT_BITS as i32 - 1 - (self.bits() as i32 - divisor.bits() as i32);
-        if scale >= 0 { &mut self } else { &mut divisor }.shift_left(scale.unsigned_abs());
-        divisor.shift_left(QUOTIENT_BITS - 1);
-        let mut quotient = 0u128;
-        for _ in 0..QUOTIENT_BITS {
-            let fits = self.cmp(&divisor) != Ordering::Less;
-            if fits {
-                self.subtract(&divisor);
-            }
-            quotient = quotient << 1 | u128::from(fits);
-            self.shift_left(1);
-        }
-        rounded(quotient, self.bits() > 0, -scale)
-    }
-
-    fn cmp(&self, other: &Natural) -> Ordering {
-        let limb = |of: &Natural, index: usize| of.0.get(index).copied().unwrap_or(0);
-        (0..self.0.len().max(other.0.len()))
-            .rev()
-            .map(|index| limb(self, index).cmp(&limb(other, index)))
-            .find(|order| order.is_ne())
-            .unwrap_or(Ordering::Equal)
-    }
-
-    fn subtract(&mut self, other: &Natural) {
-        let mut borrow = false;
-        for (index, limb) in self.0.iter_mut().enumerate() {
-            let (difference, under) =
-                limb.overflowing_sub(other.0.get(index).copied().unwrap_or(0));
-            let (difference, under_again) = difference.overflowing_sub(u64::from(borrow));
-            *limb = difference;
-            borrow = under || under_again;
-        }
-        assert!(!borrow, "subtraction must not underflow");
-    }
-
-    fn into_decimal(mut self) -> String {
-        const CHUNK: u64 = 10u64.pow(18);
-        let mut chunks = Vec::new();
-        while self.bits() > 0 {
-            let mut remainder = 0u64;
-            for limb in self.0.iter_mut().rev() {
-                let wide = u128::from(remainder) << 64 | u128::from(*limb);
-                *limb = (wide / u128::from(CHUNK)) as u64;
-                remainder = (wide % u128::from(CHUNK)) as u64;
-            }
-            chunks.push(remainder);
-        }
-        let mut text = chunks.pop().unwrap_or(0).to_string();
-        for chunk in chunks.iter().rev() {
-            text.push_str(&format!("{chunk:018}"));
-        }
-        text
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -476,14 +359,14 @@ mod tests {
 
     proptest! {
         #[test]
-        fn short_scaling_matches_long_division(
+        fn short_scaling_matches_the_library(
             bits in any::<u64>(),
             dropped in 0..64u32,
             power in -19..=19i64,
         ) {
             for number in [1, u64::MAX, (bits >> dropped).max(1)] {
                 let digits = number.to_string().into_bytes();
-                prop_assert_eq!(scale_short(&digits, power), Some(scale_long(&digits, power)));
+                prop_assert_eq!(scale_short(&digits, power), scale_long(&digits, power));
             }
         }
     }
