@@ -1,12 +1,11 @@
 //! LEB128 integers and length-prefixed byte strings.
 
+use crate::varint;
+use integer_encoding::VarInt;
+
 pub(crate) fn put_numbers<const N: usize>(out: &mut Vec<u8>, numbers: [u64; N]) {
-    for mut number in numbers {
-        while number >= 0x80 {
-            out.push(number as u8 | 0x80);
-            number >>= 7;
-        }
-        out.push(number as u8);
+    for number in numbers {
+        varint::put(number, out);
     }
 }
 
@@ -15,16 +14,11 @@ pub(crate) fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     out.extend_from_slice(bytes);
 }
 
+/// Unlike [`varint::take`], this accepts a number that is not in its shortest form.
 pub(crate) fn take_number(input: &mut &[u8]) -> Option<u64> {
-    let mut number = 0;
-    for shift in (0..64).step_by(7) {
-        let byte = *input.split_off_first()?;
-        number |= u64::from(byte & 0x7f) << shift;
-        if byte < 0x80 {
-            return Some(number);
-        }
-    }
-    None
+    let (number, len) = u64::decode_var(input)?;
+    *input = &input[len..];
+    Some(number)
 }
 
 pub(crate) fn take_bytes<'a>(input: &mut &'a [u8], len_max: usize) -> Option<&'a [u8]> {

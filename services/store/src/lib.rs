@@ -28,6 +28,7 @@ mod tests;
 mod transaction;
 mod tree;
 mod value;
+pub mod varint;
 mod waiters;
 
 pub use args::Args;

@@ -389,13 +389,9 @@ pub(crate) fn write(element: Element<'_>, target: &mut [u8]) {
 
 /// Writes a varint that fills `target` exactly.
 #[inline]
-pub(crate) fn write_varint(mut number: usize, target: &mut [u8]) {
-    let last = target.len() - 1;
-    for byte in &mut target[..last] {
-        *byte = (number & 0x7F) as u8 | 0x80;
-        number >>= 7;
-    }
-    target[last] = number as u8; // At most seven bits remain.
+pub(crate) fn write_varint(number: usize, target: &mut [u8]) {
+    let len = varint::write(number as u64, target);
+    debug_assert_eq!(len, target.len());
 }
 
 #[cfg(test)]

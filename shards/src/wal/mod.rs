@@ -16,7 +16,7 @@ mod manifest;
 mod plan;
 mod scan;
 mod segment;
-pub(crate) mod varint;
+pub(crate) use store::varint;
 
 pub use blocks::{Blocks, TakeBlock};
 pub use entry::{

@@ -8,6 +8,7 @@
 use super::{Grant, GroupId};
 use std::collections::BTreeMap;
 use std::ops::Bound;
+use store::varint;
 
 /// A lookup decodes one chunk.
 const CHUNK_BYTES: usize = 512;
@@ -267,7 +268,7 @@ impl Chunk {
             self.grants.len() - 1
         });
         for number in [shared, suffix.len(), position] {
-            put_varint(&mut self.locks, number);
+            varint::put(number as u64, &mut self.locks);
         }
         self.locks.extend_from_slice(suffix);
         self.len += 1;
@@ -294,28 +295,8 @@ impl Chunk {
     }
 }
 
-const VARINT_BITS: u32 = 7;
-const VARINT_CONTINUES: u8 = 1 << VARINT_BITS;
-
-fn put_varint(out: &mut Vec<u8>, mut number: usize) {
-    while number >= usize::from(VARINT_CONTINUES) {
-        out.push(number as u8 | VARINT_CONTINUES);
-        number >>= VARINT_BITS;
-    }
-    out.push(number as u8);
-}
-
 fn take_varint(input: &mut &[u8]) -> usize {
-    let mut number = 0;
-    let mut shift = 0;
-    loop {
-        let byte = *input.split_off_first().expect("a lock is complete");
-        number |= usize::from(byte & !VARINT_CONTINUES) << shift;
-        if byte < VARINT_CONTINUES {
-            return number;
-        }
-        shift += VARINT_BITS;
-    }
+    varint::take(input).expect("a lock is complete") as usize
 }
 
 fn table_of(key: &[u8]) -> &[u8] {

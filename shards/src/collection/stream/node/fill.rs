@@ -4,6 +4,7 @@ use super::{EntryId, Node};
 use crate::collection::element::Element;
 use crate::collection::pack::Pack;
 use crate::collection::stream::{EntrySource, NodeLimits};
+use crate::wal::varint;
 use wire::number::{self, Digits};
 
 /// The longest length that takes one byte.
@@ -103,8 +104,8 @@ fn encode<'a>(
     let seq = if ms == 0 { id.seq - base.seq } else { id.seq };
     let mut text_total = 0;
     // The first byte is for the length.
-    let mut at = write_varint(ms, window, 1);
-    at = write_varint(seq, window, at);
+    let mut at = 1 + varint::write(ms, &mut window[1..]);
+    at += varint::write(seq, &mut window[at..]);
     // The entry has no names of its own.
     window[at] = 0;
     at += 1;
@@ -131,18 +132,6 @@ fn encode<'a>(
         bytes: at,
         text_bytes: text_total,
     })
-}
-
-/// Writes a varint at an offset, and returns the offset after it.
-#[inline(always)]
-fn write_varint(mut number: u64, window: &mut [u8], mut at: usize) -> usize {
-    while number >= 0x80 {
-        window[at] = number as u8 | 0x80;
-        number >>= 7;
-        at += 1;
-    }
-    window[at] = number as u8;
-    at + 1
 }
 
 /// Writes the text of a number at the start of `target`, and returns its length. It may overwrite

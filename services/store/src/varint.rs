@@ -1,44 +1,50 @@
 //! Unsigned LEB128 integers: seven bits per byte, least significant first. Non-canonical encodings
 //! are rejected.
 
+use integer_encoding::VarInt;
+
 /// The encoded length of the largest 64-bit number.
-pub(crate) const VARINT_BYTES_MAX: usize = 10;
+pub const VARINT_BYTES_MAX: usize = 10;
 
 /// The encoded length of `number`.
 #[inline]
-pub(crate) fn len(number: u64) -> usize {
+pub fn len(number: u64) -> usize {
     // One byte per seven bits, rounded up. Zero also takes one byte.
     (70 - (number | 1).leading_zeros() as usize) / 7
 }
 
 /// Appends `number`.
 #[inline]
-pub(crate) fn put(mut number: u64, out: &mut Vec<u8>) {
-    while number >= 0x80 {
-        out.push(number as u8 | 0x80);
-        number >>= 7;
+pub fn put(number: u64, out: &mut Vec<u8>) {
+    // Most numbers are short lengths, for which a copy would cost more than the encoding.
+    if number < 0x80 {
+        return out.push(number as u8);
     }
-    out.push(number as u8);
+    let mut encoded = [0; VARINT_BYTES_MAX];
+    let len = write(number, &mut encoded);
+    out.extend_from_slice(&encoded[..len]);
+}
+
+/// Writes `number` at the start of `target`, and returns its encoded length.
+///
+/// # Panics
+/// If it does not fit.
+#[inline]
+pub fn write(number: u64, target: &mut [u8]) -> usize {
+    number.encode_var(target)
 }
 
 /// Takes a number from the front of `bytes`. Returns `None` and leaves `bytes` unchanged if there
 /// is no canonical encoding.
 #[inline]
-pub(crate) fn take(bytes: &mut &[u8]) -> Option<u64> {
-    let mut number = 0;
-    for (index, byte) in bytes.iter().take(VARINT_BYTES_MAX).enumerate() {
-        number |= u64::from(byte & 0x7F) << (7 * index);
-        if byte & 0x80 == 0 {
-            let is_overlong = *byte == 0 && index > 0;
-            let is_too_large = index == VARINT_BYTES_MAX - 1 && *byte > 1;
-            if is_overlong || is_too_large {
-                return None;
-            }
-            *bytes = &bytes[index + 1..];
-            return Some(number);
-        }
+pub fn take(bytes: &mut &[u8]) -> Option<u64> {
+    let (number, len) = u64::decode_var(bytes)?;
+    let is_overlong = len > 1 && bytes[len - 1] == 0;
+    if is_overlong {
+        return None;
     }
-    None
+    *bytes = &bytes[len..];
+    Some(number)
 }
 
 #[cfg(test)]
