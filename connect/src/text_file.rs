@@ -2,31 +2,24 @@
 
 use crate::error::{Error, Result};
 use std::fmt::Display;
-use std::fs::File;
 use std::io::Read;
 use std::path::Path;
 
 const FILE_BYTES_MAX: u64 = 16 << 20;
 
-/// Returns the contents without a byte-order mark. They need not be UTF-8: a PEM file can have
-/// comments in any encoding.
+/// The contents need not be UTF-8: a PEM file can have comments in any encoding.
 pub(crate) fn read(path: &Path) -> Result<Vec<u8>> {
     let mut bytes = Vec::new();
-    File::open(path)
+    decoding::open(path)
         .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes))
         .map_err(|error| invalid(path, error))?;
     if bytes.len() as u64 > FILE_BYTES_MAX {
         return Err(invalid(path, "the file is larger than 16 MiB"));
     }
-    match &bytes[..] {
-        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => {
-            Err(invalid(path, "the file is UTF-16; save it as UTF-8"))
-        }
-        binary if binary.contains(&0) => {
-            Err(invalid(path, "expected a text file, but found binary data"))
-        }
-        [0xef, 0xbb, 0xbf, text @ ..] | text => Ok(text.to_vec()),
+    if bytes.contains(&0) {
+        return Err(invalid(path, "expected a text file, but found binary data"));
     }
+    Ok(bytes)
 }
 
 /// The first line.

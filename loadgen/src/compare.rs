@@ -374,7 +374,6 @@ fn classify(before: f64, after: f64, noise: f64, more_is_better: bool) -> Verdic
 
 #[cfg(test)]
 mod tests {
-    use super::input::parse;
     use super::*;
     use crate::report::Knee;
     use crate::report::tests::example;
@@ -387,15 +386,6 @@ mod tests {
             .find(|line| line.contains(what))
             .unwrap_or_else(|| panic!("{what}"));
         line.rsplit("x  ").next().unwrap().trim().to_string()
-    }
-
-    #[test]
-    fn a_result_may_have_a_byte_order_mark() {
-        let json = serde_json::to_string(&example(100, 5_000)).unwrap();
-        assert_eq!(
-            parse(format!("\u{feff}{json}").as_bytes(), &"file").map(|report| report.total.ops),
-            Ok(5_000)
-        );
     }
 
     #[test]

@@ -5,7 +5,6 @@
 //! state or block it. It also leaves out those that administer the server.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::fs::File;
 use std::io::{BufRead, BufReader, Read};
 use std::path::Path;
 
@@ -62,7 +61,7 @@ struct Line {
 impl Recording {
     pub(crate) fn open(path: &Path) -> Result<Recording, String> {
         let name = path.display();
-        let file = File::open(path).map_err(|error| format!("cannot read {name}: {error}"))?;
+        let file = decoding::open(path).map_err(|error| format!("cannot read {name}: {error}"))?;
         Recording::read(BufReader::new(file)).map_err(|why| format!("{name}: {why}"))
     }
 
@@ -207,7 +206,7 @@ impl Line {
     fn parse(text: &[u8]) -> Result<Option<Line>, &'static str> {
         const EXPECTED: &str = "expected the output of MONITOR in UTF-8 or ASCII, such as \
             1700000000.000001 [0 127.0.0.1:50000] \"GET\" \"key\"";
-        let text = client::without_bom(text).trim_ascii();
+        let text = text.trim_ascii();
         // A capture from a raw socket has the marker of a simple string.
         let text = text.strip_prefix(b"+").unwrap_or(text);
         if text.is_empty() || text == b"OK" {

@@ -131,7 +131,7 @@ impl Machines {
         let token = self
             .token_file
             .as_deref()
-            .map(client::read_password_file)
+            .map(decoding::read)
             .transpose()
             .map_err(|error| format!("--token-file: {error}"))?;
         let open = || {

@@ -1,7 +1,6 @@
 //! Replays a trace file as a look-aside cache would, and measures the hit ratio.
 
 use std::collections::HashSet;
-use std::fs::File;
 use std::hash::{DefaultHasher, Hasher};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::path::Path;
@@ -72,7 +71,7 @@ fn parse(line: &[u8]) -> Result<Option<Access>, String> {
     if line.trim_ascii().contains(&b'\r') {
         return Err("lines must end with LF or CRLF".to_owned());
     }
-    let mut words = client::without_bom(line)
+    let mut words = line
         .split(u8::is_ascii_whitespace)
         .filter(|word| !word.is_empty());
     let Some(key) = words.next() else {
@@ -102,7 +101,7 @@ fn parse(line: &[u8]) -> Result<Option<Access>, String> {
 /// Fails if the first line shows another format. Each of its lines would pass for a key, and the
 /// hit ratio would be meaningless.
 fn check_format(first_line: &[u8]) -> Result<(), String> {
-    let line = client::without_bom(first_line).trim_ascii();
+    let line = first_line.trim_ascii();
     // A line with a size is no record of these formats, which lets a trace start with such a key.
     if line.iter().any(u8::is_ascii_whitespace) {
         return Ok(());
@@ -239,7 +238,7 @@ pub(crate) fn replay(
 ) -> Result<Replay, String> {
     let in_file = |why: String| format!("{}: {why}", path.display());
     let at_server = |why: String| format!("{}: {why}", plan.endpoint);
-    let file = File::open(path).map_err(|error| in_file(error.to_string()))?;
+    let file = decoding::open(path).map_err(|error| in_file(error.to_string()))?;
     let mut accesses = accesses(BufReader::new(file))
         .take(requests_max.map_or(usize::MAX, |count| count as usize))
         .peekable();
@@ -306,7 +305,7 @@ mod tests {
     use super::*;
 
     fn read(text: &[u8]) -> Result<Vec<Access>, String> {
-        accesses(text).collect()
+        accesses(BufReader::new(decoding::reader(text))).collect()
     }
 
     #[test]

@@ -15,7 +15,6 @@ mod round_robin;
 mod scram;
 mod secret;
 mod settings;
-mod text_file;
 mod token;
 mod user;
 mod users;

@@ -9,9 +9,7 @@ pub use records::DEFAULT_USER_RECORD;
 use super::roles::role_name_error;
 use super::token::TokenHash;
 use super::user::RuleError;
-use super::{
-    DEFAULT_USER, Defaults, Password, Roles, Token, User, VerifiedIdentity, read_token, text_file,
-};
+use super::{DEFAULT_USER, Defaults, Password, Roles, Token, User, VerifiedIdentity, read_token};
 use crate::{Secret, UserSettings};
 use shards::acl::{Permissions, UNKNOWN_COMMAND};
 use shards::system::Records;
@@ -333,13 +331,11 @@ impl Users {
         baseline: &Records,
     ) -> Result<Users, Vec<u8>> {
         let shown = path.display();
-        let text = fs::read(path).map_err(|error| {
+        let text = decoding::read(path).map_err(|error| {
             let why = error.to_string();
             let why = why.split(" (os error").next().unwrap_or_default();
             format!("Error loading ACLs, opening file '{shown}': {why}").into_bytes()
         })?;
-        let text = text_file::strip_bom(&text)
-            .map_err(|why| format!("Error loading ACLs from '{shown}': {why}").into_bytes())?;
         // A file with only carriage returns must not be read as one long comment.
         let line_end = if text.contains(&b'\n') { b'\n' } else { b'\r' };
         let lines = text

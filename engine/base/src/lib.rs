@@ -9,6 +9,5 @@ pub mod mesh;
 pub mod request;
 pub mod slot_map;
 pub mod temporary;
-pub mod text_file;
 
 pub use netio::placement::spawn_helper;

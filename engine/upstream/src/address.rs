@@ -118,9 +118,10 @@ impl Password {
     /// Reads the first line of `file`, or of the environment variable if there is no file.
     pub fn find(file: Option<&Path>, variable: &str) -> Result<Option<Password>, UpstreamError> {
         let text = match (file, std::env::var_os(variable)) {
-            (Some(path), _) => client::read_password_file(path).map_err(UpstreamError::step(
-                format_args!("cannot read {}", path.display()),
-            ))?,
+            (Some(path), _) => decoding::read(path).map_err(UpstreamError::step(format_args!(
+                "cannot read {}",
+                path.display()
+            )))?,
             (None, Some(text)) => text.into_encoded_bytes(),
             (None, None) => return Ok(None),
         };

@@ -1,12 +1,11 @@
 //! Loads PEM certificates and keys, and explains why one was rejected. Used for both client and
 //! server TLS.
 
-use crate::{TlsError, without_bom};
+use crate::TlsError;
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{AlertDescription as Alert, CertificateError, Error, RootCertStore};
-use std::fs::File;
 use std::io::Read;
 use std::path::Path;
 use std::sync::Arc;
@@ -26,7 +25,7 @@ pub(crate) fn invalid(path: &Path, reason: impl ToString) -> TlsError {
 fn read(path: &Path) -> Result<Zeroizing<Vec<u8>>, TlsError> {
     let mut bytes = Zeroizing::new(Vec::new());
     let count =
-        File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
+        decoding::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
     if count.map_err(|error| invalid(path, error))? as u64 > FILE_BYTES_MAX {
         return Err(invalid(path, "the file is larger than 16 MiB"));
     }
@@ -35,8 +34,7 @@ fn read(path: &Path) -> Result<Zeroizing<Vec<u8>>, TlsError> {
 
 /// Reads all certificates in a PEM file; there must be at least one.
 pub(crate) fn load_chain(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let chain: Result<Vec<_>, pem::Error> =
-        CertificateDer::pem_slice_iter(without_bom(&read(path)?)).collect();
+    let chain: Result<Vec<_>, pem::Error> = CertificateDer::pem_slice_iter(&read(path)?).collect();
     // The parser's errors can quote the file, which may also contain a key.
     let chain = chain.map_err(|_| invalid(path, "malformed PEM"))?;
     if chain.is_empty() {
@@ -61,7 +59,7 @@ pub fn load_roots(path: &Path) -> Result<RootCertStore, TlsError> {
 pub fn load_identity(cert_file: &Path, key_file: &Path) -> Result<Arc<SingleCertAndKey>, TlsError> {
     let chain = load_chain(cert_file)?;
     let pem = read(key_file)?;
-    let key = PrivateKeyDer::from_pem_slice(without_bom(&pem)).map_err(|_| {
+    let key = PrivateKeyDer::from_pem_slice(&pem).map_err(|_| {
         if pem.windows(9).any(|word| word == b"ENCRYPTED") {
             invalid(
                 key_file,

@@ -25,27 +25,8 @@ pub use stream::{Connector, Endpoint, Stream};
 pub use tls::{TlsConfig, TlsError, TlsOptions};
 pub use url::{DEFAULT_PORT, Url, UrlError};
 
-/// Reads a file for [`password_in`]. UTF-16 is refused, because the login would fail without naming
-/// the cause.
-pub fn read_password_file(path: &std::path::Path) -> std::io::Result<Vec<u8>> {
-    let file = std::fs::read(path)?;
-    if let [0xff, 0xfe, ..] | [0xfe, 0xff, ..] = file[..] {
-        return Err(std::io::Error::new(
-            std::io::ErrorKind::InvalidData,
-            "the file is UTF-16; save it as UTF-8",
-        ));
-    }
-    Ok(file)
-}
-
-/// Extracts the password from a password file: its first line, without a byte-order mark. Returns
-/// `None` if that is empty.
+/// Extracts the password from a password file: its first line. Returns `None` if that is empty.
 pub fn password_in(file: &[u8]) -> Option<&[u8]> {
-    let line = without_bom(file).split(|byte| *byte == b'\n').next()?;
+    let line = file.split(|byte| *byte == b'\n').next()?;
     Some(line.strip_suffix(b"\r").unwrap_or(line)).filter(|line| !line.is_empty())
-}
-
-/// Removes a leading UTF-8 byte-order mark.
-pub fn without_bom(text: &[u8]) -> &[u8] {
-    text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(text)
 }

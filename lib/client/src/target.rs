@@ -188,7 +188,7 @@ impl TargetOptions {
             return Ok(self.pass.clone().map(String::into_bytes));
         };
         let name = path.display();
-        let text = crate::read_password_file(path)
+        let text = decoding::read(path)
             .map_err(|error| TargetError::Unreadable(format!("cannot read {name}: {error}")))?;
         let empty = || TargetError::Usage(format!("{name}: the password (first line) is empty"));
         Ok(Some(crate::password_in(&text).ok_or_else(empty)?.to_vec()))

@@ -17,7 +17,6 @@ use object_store::gcp::GcpCredential;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::fmt;
-use std::fs::File;
 use std::io::{self, Read};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -219,10 +218,9 @@ impl fmt::Debug for Federation {
 
 pub(crate) fn read_document(path: &str) -> io::Result<String> {
     let mut text = String::new();
-    let mut file = File::open(path)?.take(DOCUMENT_BYTES_MAX as u64 + 1);
+    let mut file = decoding::open(path.as_ref())?.take(DOCUMENT_BYTES_MAX as u64 + 1);
     if file.read_to_string(&mut text)? > DOCUMENT_BYTES_MAX {
         return Err(io::ErrorKind::FileTooLarge.into());
     }
-    // Some Windows editors start a file with a byte order mark.
-    Ok(text.trim_start_matches('\u{feff}').to_owned())
+    Ok(text)
 }

@@ -6,13 +6,13 @@ use crate::report::{FORMAT, Report, Settings};
 
 pub(super) fn read(path: &Path) -> Result<Report, String> {
     let shown = path.display();
-    let text = std::fs::read(path).map_err(|error| format!("cannot read {shown}: {error}"))?;
+    let text = decoding::read(path).map_err(|error| format!("cannot read {shown}: {error}"))?;
     parse(&text, &shown)
 }
 
 pub(super) fn parse(text: &[u8], shown: &dyn std::fmt::Display) -> Result<Report, String> {
-    let value: serde_json::Value = serde_json::from_slice(client::without_bom(text))
-        .map_err(|error| format!("{shown} is not JSON: {error}"))?;
+    let value: serde_json::Value =
+        serde_json::from_slice(text).map_err(|error| format!("{shown} is not JSON: {error}"))?;
     match value.get("format").and_then(serde_json::Value::as_u64) {
         Some(format) if format == u64::from(FORMAT) => {}
         Some(format) => {

@@ -62,7 +62,6 @@ pub fn check_address(address: &str) -> Result<(), String> {
 /// duplicates are dropped.
 pub fn parse_peers(text: &str) -> Result<Vec<String>, Error> {
     let lines = text
-        .trim_start_matches('\u{feff}')
         .split(['\n', '\r'])
         .map(|line| line.split_once('#').map_or(line, |(before, _)| before));
     let mut peers: Vec<String> = Vec::new();

@@ -6,6 +6,7 @@ use crate::platform::Platform;
 use crate::{Handle, PeerSource, parse_peers};
 use futures_util::future::LocalBoxFuture;
 use std::collections::BTreeMap;
+use std::io::Read;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
@@ -45,6 +46,13 @@ impl Handle {
     pub fn add_peer_provider(&self, url: String, provider: Arc<dyn PeerProvider>) {
         lock(&self.shared.providers.0).insert(url, provider);
     }
+}
+
+fn peers_in(file: &[u8]) -> Result<Vec<String>, String> {
+    let mut text = Vec::new();
+    let decoded = decoding::reader(file).read_to_end(&mut text);
+    decoded.map_err(|error| error.to_string())?;
+    parse_peers(&String::from_utf8_lossy(&text)).map_err(|error| error.to_string())
 }
 
 struct Listed(String);
@@ -104,9 +112,7 @@ impl PeerProvider for File {
                 Ok(bytes) if bytes.len() > PEERS_FILE_BYTES_MAX => {
                     Err(format!("larger than {PEERS_FILE_BYTES_MAX} bytes"))
                 }
-                Ok(bytes) => {
-                    parse_peers(&String::from_utf8_lossy(&bytes)).map_err(|error| error.to_string())
-                }
+                Ok(bytes) => peers_in(&bytes),
                 Err(error) => Err(error.to_string()),
             };
             let peers = peers.and_then(|peers| {

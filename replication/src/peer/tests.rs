@@ -227,7 +227,7 @@ fn snapshot_files_stay_in_their_directory() {
 
 #[test]
 fn peer_lists_are_parsed_or_refused() {
-    let text = "\u{feff}a:1, [::1]:2 # first zone\r\n\r\n\t10.0.0.1:3,\ra:1";
+    let text = "a:1, [::1]:2 # first zone\r\n\r\n\t10.0.0.1:3,\ra:1";
     assert_eq!(parse_peers(text).unwrap(), ["a:1", "[::1]:2", "10.0.0.1:3"]);
     for invalid in [
         "a",

@@ -103,9 +103,6 @@ fn read_certificates(path: &str) -> Result<Vec<CertificateDer<'static>>, Box<dyn
     Ok(CertificateDer::pem_slice_iter(&pem).collect::<Result<_, _>>()?)
 }
 
-/// Decoding removes a byte order mark, which would hide the file's first section from the parser.
 fn read_pem(path: &str) -> Result<Vec<u8>, String> {
-    let bytes = std::fs::read(path).map_err(|error| format!("{path}: {error}"))?;
-    let (text, ..) = encoding_rs::UTF_8.decode(&bytes);
-    Ok(text.into_owned().into_bytes())
+    decoding::read(path.as_ref()).map_err(|error| format!("{path}: {error}"))
 }

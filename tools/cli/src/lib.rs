@@ -132,14 +132,3 @@ fn use_color() -> bool {
         || std::env::var_os("TERM").is_some_and(|term| term == "dumb");
     io::stdout().is_terminal() && !refused
 }
-
-/// Fails if a text file starts with a UTF-16 byte-order mark. Parsing it would fail without naming
-/// the cause.
-fn refuse_utf16(start: &[u8], name: &str) -> Result<(), ToolError> {
-    match start {
-        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => Err(ToolError::Usage(format!(
-            "{name} is UTF-16; save it as UTF-8"
-        ))),
-        _ => Ok(()),
-    }
-}

@@ -48,8 +48,8 @@ const fn program(to: &'static str) -> Edge {
     }
 }
 
-/// The crate that every other may use.
-const COMMON: &str = "wire";
+/// The crates that every other may use.
+const COMMON: [&str; 2] = ["decoding", "wire"];
 
 const MEMBERS: &[Member] = &[
     Member {
@@ -60,6 +60,11 @@ const MEMBERS: &[Member] = &[
     Member {
         name: "wire",
         folder: "lib/wire/",
+        may_use: &[],
+    },
+    Member {
+        name: "decoding",
+        folder: "lib/decoding/",
         may_use: &[],
     },
     Member {
@@ -343,7 +348,7 @@ fn check_manifest(member: &Member, file: &File, found: &mut Vec<Finding>) {
 
 fn check_edge(member: &Member, name: &str, file: &File, line: usize, found: &mut Vec<Finding>) {
     let ours = MEMBERS.iter().any(|other| other.name == name);
-    if ours && name != COMMON && !member.may_use.iter().any(|edge| edge.to == name) {
+    if ours && !COMMON.contains(&name) && !member.may_use.iter().any(|edge| edge.to == name) {
         found.push(file.finding(
             line,
             "edge",
@@ -357,7 +362,7 @@ fn check_paths(member: &Member, file: &File, found: &mut Vec<Finding>) {
     // A local module shadows a crate of the same name.
     for other in MEMBERS
         .iter()
-        .filter(|other| other.name != member.name && other.name != COMMON)
+        .filter(|other| other.name != member.name && !COMMON.contains(&other.name))
         .filter(|other| !modules.contains(&other.name))
     {
         let edges = || member.may_use.iter().filter(|edge| edge.to == other.name);

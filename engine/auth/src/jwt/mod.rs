@@ -5,7 +5,7 @@
 
 mod cipher;
 
-use super::{VerifiedIdentity, text_file};
+use super::VerifiedIdentity;
 use jsonwebtoken::jwk::{
     AlgorithmParameters, EllipticCurve, Jwk, JwkSet, KeyOperations, PublicKeyUse,
 };
@@ -15,7 +15,6 @@ use jsonwebtoken::{
 };
 use ring::rand::{SecureRandom, SystemRandom};
 use serde_json::{Map, Value};
-use std::fs::File;
 use std::io::Read;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
@@ -142,14 +141,14 @@ struct Key {
 fn read(path: &Path) -> Result<Vec<Key>, String> {
     // Allocate once, so that no reallocation leaves a copy of a secret behind.
     let mut text = Zeroizing::new(Vec::with_capacity(FILE_BYTES_MAX as usize + 1));
-    File::open(path)
+    decoding::open(path)
         .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut text))
         .map_err(|error| error.to_string())?;
     if text.len() as u64 > FILE_BYTES_MAX {
         return Err(format!("the file exceeds {FILE_BYTES_MAX} bytes"));
     }
     // The parser's error message could quote a secret.
-    let set: JwkSet = serde_json::from_slice(text_file::strip_bom(&text)?)
+    let set: JwkSet = serde_json::from_slice(&text)
         .map_err(|error| format!("line {}: not a valid JWK Set", error.line()))?;
     let keys = set
         .keys

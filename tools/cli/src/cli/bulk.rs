@@ -21,7 +21,7 @@ pub(super) fn load(link: &mut Link, is_confirmed: bool) -> Result<bool, ToolErro
     let mut replies = 0u64;
     let mut errors = 0u64;
     let result = for_each_batch(
-        BufReader::with_capacity(READ_BYTES, io::stdin()),
+        BufReader::with_capacity(READ_BYTES, decoding::reader(io::stdin())),
         is_confirmed,
         |batch| {
             for reply in link.pipeline(&batch.requests, batch.count)? {
@@ -58,11 +58,7 @@ fn for_each_batch(
             .fill_buf()
             .map_err(ToolError::step("cannot read standard input"))?;
         let length = chunk.len();
-        pending.extend_from_slice(if sent == 0 && pending.is_empty() {
-            client::without_bom(chunk)
-        } else {
-            chunk
-        });
+        pending.extend_from_slice(chunk);
         input.consume(length);
         if length == 0 && !pending.starts_with(b"*") {
             // The last inline command needs no line terminator.
@@ -163,7 +159,7 @@ mod tests {
             let mut sent = Vec::new();
             let mut count = 0;
             let result = for_each_batch(
-                BufReader::with_capacity(size, input.as_bytes()),
+                BufReader::with_capacity(size, decoding::reader(input.as_bytes())),
                 false,
                 |batch| {
                     sent.extend_from_slice(&batch.requests);

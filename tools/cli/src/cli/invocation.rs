@@ -2,7 +2,6 @@
 
 use super::CliOptions;
 use crate::ToolError;
-use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 use wire::{REQUEST_BYTES_MAX, split_words};
@@ -70,18 +69,13 @@ fn eval(
     comma: Option<usize>,
 ) -> Result<Vec<Vec<u8>>, ToolError> {
     let name = path.display().to_string();
-    let file = File::open(path).map_err(ToolError::step(format!("cannot read {name}")))?;
+    let file = decoding::open(path).map_err(ToolError::step(format!("cannot read {name}")))?;
     let script = read_all(file, &name)?;
-    crate::refuse_utf16(&script, &name)?;
     if let Some(comma) = comma {
         args.remove(comma);
     }
     let key_count = comma.unwrap_or(args.len());
-    let mut command = vec![
-        b"EVAL".to_vec(),
-        client::without_bom(&script).to_vec(),
-        key_count.to_string().into_bytes(),
-    ];
+    let mut command = vec![b"EVAL".to_vec(), script, key_count.to_string().into_bytes()];
     command.append(&mut args);
     Ok(command)
 }

@@ -153,14 +153,12 @@ impl Client {
     /// number.
     fn read_commands(&self, stops_at_error: bool) -> Result<u8, ToolError> {
         let mut all_succeeded = true;
-        for (index, line) in io::stdin().lock().split(b'\n').enumerate() {
+        let input = io::BufReader::new(decoding::reader(io::stdin()));
+        for (index, line) in input.split(b'\n').enumerate() {
             let line = line.map_err(ToolError::step("cannot read standard input"))?;
-            let args = split_words(if index == 0 {
-                client::without_bom(&line)
-            } else {
-                &line
-            })
-            .ok_or_else(|| ToolError::Usage(format!("line {}: unbalanced quotes", index + 1)))?;
+            let args = split_words(&line).ok_or_else(|| {
+                ToolError::Usage(format!("line {}: unbalanced quotes", index + 1))
+            })?;
             if args.is_empty() {
                 continue;
             }

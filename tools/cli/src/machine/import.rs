@@ -148,7 +148,7 @@ impl Import {
         let token = self
             .source_token_file
             .as_deref()
-            .map(client::read_password_file)
+            .map(decoding::read)
             .transpose()
             .map_err(ToolError::step("--source-token-file"))?;
         let tls = TlsOptions {

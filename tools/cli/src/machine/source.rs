@@ -49,7 +49,6 @@ impl Source {
     }
 }
 
-/// Reads UTF-8, or UTF-16 with a byte-order mark as PowerShell writes it.
 fn read(path: &Path) -> io::Result<String> {
     let input: Box<dyn Read> = if path == Path::new("-") {
         Box::new(io::stdin())
@@ -57,7 +56,7 @@ fn read(path: &Path) -> io::Result<String> {
         Box::new(File::open(path)?)
     };
     let mut bytes = Vec::new();
-    if input
+    if decoding::reader(input)
         .take(FILE_BYTES_MAX as u64 + 1)
         .read_to_end(&mut bytes)?
         > FILE_BYTES_MAX
@@ -66,19 +65,11 @@ fn read(path: &Path) -> io::Result<String> {
             "the file exceeds {FILE_BYTES_MAX} bytes"
         )));
     }
-    let units: Vec<u16> = match bytes.as_chunks() {
-        ([[0xff, 0xfe], pairs @ ..], []) => pairs.iter().copied().map(u16::from_le_bytes).collect(),
-        ([[0xfe, 0xff], pairs @ ..], []) => pairs.iter().copied().map(u16::from_be_bytes).collect(),
-        _ => {
-            return str::from_utf8(&bytes).map(str::to_owned).map_err(|error| {
-                let line = bytes[..error.valid_up_to()]
-                    .split(|byte| *byte == b'\n')
-                    .count();
-                io::Error::other(format!(
-                    "line {line} is not valid UTF-8; save the file as UTF-8"
-                ))
-            });
-        }
-    };
-    String::from_utf16(&units).map_err(io::Error::other)
+    String::from_utf8(bytes).map_err(|error| {
+        let valid = &error.as_bytes()[..error.utf8_error().valid_up_to()];
+        let line = valid.split(|byte| *byte == b'\n').count();
+        io::Error::other(format!(
+            "line {line} is not valid UTF-8; save the file as UTF-8"
+        ))
+    })
 }

@@ -71,7 +71,7 @@ impl Script {
 
     fn new(reader: impl Read + 'static, name: String) -> Script {
         Script {
-            reader: Box::new(BufReader::new(reader)),
+            reader: Box::new(BufReader::new(decoding::reader(reader))),
             name,
             line_number: 0,
             is_data_finished: false,
@@ -80,13 +80,9 @@ impl Script {
 
     /// The next line of SQL, with its line break.
     pub(super) fn next_line(&mut self) -> Result<Option<String>, ToolError> {
-        let mut line = self.read_line()?;
+        let line = self.read_line()?;
         if line.is_empty() {
             return Ok(None);
-        }
-        if self.line_number == 1 {
-            crate::refuse_utf16(&line, &self.name)?;
-            line = client::without_bom(&line).to_vec();
         }
         match String::from_utf8(line) {
             Ok(line) if line.contains('\0') => Err(self.invalid("the line has a NUL byte")),

@@ -13,14 +13,13 @@ use crate::value::Entry;
 use crate::{Outcome, Stop, ToolError};
 use shards::rdb::{self, Reader};
 use std::cell::Cell;
-use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom};
+use std::io::{self, BufRead, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 use upstream::{Next, Requests};
 use wire::Args;
 
 /// How often a file of keys is sent if the target fails over meanwhile.
 const PASSES_MAX: usize = 3;
-const TEXT_BUFFER_BYTES: usize = 256 * 1024;
 
 pub(super) fn run(options: &ImportOptions, stop: Stop) -> Result<Outcome, ToolError> {
     let source = Path::new(&options.source);
@@ -213,7 +212,7 @@ impl Import {
         mut visit: impl FnMut(&mut Import, Entry<'_>, u64) -> Result<(), ToolError>,
     ) -> Result<bool, ToolError> {
         let at = Cell::new(0);
-        let input = BufReader::with_capacity(TEXT_BUFFER_BYTES, Counting(files::open(path)?, &at));
+        let input = Counting(files::open(path)?, &at);
         let mut number = 0u64;
         let read = text::read(layout, input, &mut |entry| {
             number += 1;

@@ -28,7 +28,6 @@ const COLUMNS: [&str; 7] = [
     "type",
     "dump",
 ];
-const BOM: &[u8] = b"\xef\xbb\xbf";
 /// A row appended to CSV input. The parser accepts an unclosed quote, and then this row ends up
 /// inside the last field.
 const END_ROW: &[u8] = b"\n\xff";
@@ -51,7 +50,7 @@ type Cells = [Option<String>; 7];
 /// Detects a text format from the first bytes of a file or its extension. `None` for RDB and AOF.
 pub(super) fn detect(path: &Path, head: &[u8]) -> Option<Format> {
     let extension = super::files::extension(path);
-    let head = head.strip_prefix(BOM).unwrap_or(head);
+    let head = &read_head(decoding::reader(head)).ok()?;
     if super::files::is_redis_data(head) {
         None
     } else if head.trim_ascii_start().starts_with(b"{") {
@@ -114,7 +113,7 @@ pub(super) enum TextError {
     Io(#[from] io::Error),
     #[error(transparent)]
     Csv(#[from] csv::Error),
-    #[error("the file is UTF-16 or UTF-32; save it as UTF-8")]
+    #[error("the file is UTF-32, or UTF-16 without a byte-order mark; save it as UTF-8")]
     WideEncoding,
     #[error(
         "no header row with the columns \"key\" and \"value\" in the first 64 KiB; to load each \
@@ -127,22 +126,30 @@ pub(super) enum TextError {
     Record(u64, String),
 }
 
+fn read_head(text: impl Read) -> io::Result<Vec<u8>> {
+    let mut head = Vec::new();
+    text.take(HEAD_BYTES as u64).read_to_end(&mut head)?;
+    Ok(head)
+}
+
 /// Receives a record and returns whether to continue.
 type Visit<'v> = dyn FnMut(Entry<'_>) -> Result<bool, String> + 'v;
 
 /// Visits each record. Returns false if the visitor stopped early.
 pub(super) fn read(
     layout: Layout<'_>,
-    mut input: impl BufRead,
+    input: impl Read,
     visit: &mut Visit<'_>,
 ) -> Result<bool, TextError> {
-    match input.fill_buf()? {
-        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [0, ..] | [_, 0, ..] => {
-            return Err(TextError::WideEncoding);
-        }
-        head if head.starts_with(BOM) => input.consume(BOM.len()),
-        _ => {}
+    let mut text = decoding::reader(input);
+    let head = read_head(&mut text)?;
+    if let [0, ..] | [_, 0, ..] = head[..] {
+        return Err(TextError::WideEncoding);
     }
+    // The first `fill_buf` returns the whole head.
+    let mut input = head
+        .as_slice()
+        .chain(io::BufReader::with_capacity(HEAD_BYTES, text));
     match layout {
         Layout::Keys(Format::Csv) => return read_csv(input, visit),
         Layout::Table(template) => return read_table(template, input, visit),
