@@ -174,10 +174,10 @@ pub struct Shard {
     expired_field_names: Option<Vec<ExpiredField>>,
     /// The rules for the JSON command that is running.
     pub(crate) json_rules: Rules,
-    /// See [`Shard::set_only_writes_touch`].
-    only_writes_touch: bool,
-    /// Either of those two is set.
-    no_read_touch: bool,
+    /// Whether the shard or a database has a policy in which only writes count as use.
+    has_lrm_policy: bool,
+    /// `no_touch` or `has_lrm_policy`, so that a read usually tests only this.
+    may_ignore_reads: bool,
     pub(crate) long_reply: long_reply::Mode,
     /// See [`Shard::set_passive`].
     is_passive: bool,
@@ -256,8 +256,8 @@ impl Shard {
             no_touch: false,
             expired_field_names: None,
             json_rules: Rules::Redis,
-            only_writes_touch: false,
-            no_read_touch: false,
+            has_lrm_policy: false,
+            may_ignore_reads: false,
             long_reply: long_reply::Mode::default(),
             is_passive: false,
             refuses_services: false,

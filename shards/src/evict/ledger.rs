@@ -409,9 +409,11 @@ impl Eviction {
     #[inline(never)]
     pub(super) fn rank(self, score: u64, now: u64) -> u64 {
         match self {
-            Eviction::AllKeysLru | Eviction::VolatileLru => {
-                RANK_FLUSHED - 1 - now.saturating_sub(score)
-            }
+            Eviction::AllKeysLru
+            | Eviction::VolatileLru
+            | Eviction::AllKeysAdaptive
+            | Eviction::AllKeysLrm
+            | Eviction::VolatileLrm => RANK_FLUSHED - 1 - now.saturating_sub(score),
             Eviction::AllKeysLfu | Eviction::VolatileLfu => RANK_KEY_MIN + score,
             Eviction::VolatileTtl => score.clamp(RANK_KEY_MIN, RANK_FLUSHED - 1),
             Eviction::AllKeysRandom | Eviction::VolatileRandom | Eviction::NoEviction => {

@@ -1,10 +1,11 @@
 //! The eviction policies, and which one applies to a database.
 
+use super::Tracking;
 use crate::key::Db;
 use crate::keyspace::Keyspace;
 use crate::storage::record::Record;
 
-/// Redis' eight eviction policies.
+/// A value of `maxmemory-policy`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Eviction {
     /// Evict nothing, and reject commands that need memory.
@@ -24,11 +25,17 @@ pub enum Eviction {
     VolatileRandom,
     /// The key that expires soonest.
     VolatileTtl,
+    /// Like LRU, but a key that is seldom used ages faster.
+    AllKeysAdaptive,
+    /// The least recently modified key.
+    AllKeysLrm,
+    /// The least recently modified key with a TTL.
+    VolatileLrm,
 }
 
 impl Eviction {
-    /// All policies, in the order in which Redis lists them.
-    pub const ALL: [Eviction; 8] = [
+    /// All policies, those of Redis 7 first and in its order.
+    pub const ALL: [Eviction; 11] = [
         Eviction::VolatileLru,
         Eviction::VolatileLfu,
         Eviction::VolatileRandom,
@@ -37,6 +44,9 @@ impl Eviction {
         Eviction::AllKeysLfu,
         Eviction::AllKeysRandom,
         Eviction::NoEviction,
+        Eviction::AllKeysAdaptive,
+        Eviction::VolatileLrm,
+        Eviction::AllKeysLrm,
     ];
 
     /// The name used by `maxmemory-policy`.
@@ -50,6 +60,9 @@ impl Eviction {
             Eviction::VolatileLfu => "volatile-lfu",
             Eviction::VolatileRandom => "volatile-random",
             Eviction::VolatileTtl => "volatile-ttl",
+            Eviction::AllKeysAdaptive => "allkeys-adaptive",
+            Eviction::AllKeysLrm => "allkeys-lrm",
+            Eviction::VolatileLrm => "volatile-lrm",
         }
     }
 
@@ -65,6 +78,20 @@ impl Eviction {
         matches!(self, Eviction::AllKeysLfu | Eviction::VolatileLfu)
     }
 
+    /// Whether it orders keys by the time of their last use.
+    pub fn uses_recency(self) -> bool {
+        self.ignores_reads()
+            || matches!(
+                self,
+                Eviction::AllKeysLru | Eviction::VolatileLru | Eviction::AllKeysAdaptive
+            )
+    }
+
+    /// Whether only writes count as use.
+    pub(crate) fn ignores_reads(self) -> bool {
+        matches!(self, Eviction::AllKeysLrm | Eviction::VolatileLrm)
+    }
+
     /// Whether only keys with a TTL may be evicted.
     pub fn spares_lasting(self) -> bool {
         matches!(
@@ -73,17 +100,18 @@ impl Eviction {
                 | Eviction::VolatileLfu
                 | Eviction::VolatileRandom
                 | Eviction::VolatileTtl
+                | Eviction::VolatileLrm
         )
     }
 
     /// The closest policy that works with the access data, LRU or LFU, that `other` stores in
     /// records.
     fn compatible_with(self, other: Eviction) -> Eviction {
-        match (self, other.counts_uses()) {
-            (Eviction::AllKeysLru, true) => Eviction::AllKeysLfu,
-            (Eviction::VolatileLru, true) => Eviction::VolatileLfu,
-            (Eviction::AllKeysLfu, false) => Eviction::AllKeysLru,
-            (Eviction::VolatileLfu, false) => Eviction::VolatileLru,
+        match (other.counts_uses(), self.spares_lasting()) {
+            (true, false) if self.uses_recency() => Eviction::AllKeysLfu,
+            (true, true) if self.uses_recency() => Eviction::VolatileLfu,
+            (false, false) if self.counts_uses() => Eviction::AllKeysLru,
+            (false, true) if self.counts_uses() => Eviction::VolatileLru,
             _ => self,
         }
     }
@@ -93,8 +121,8 @@ impl Eviction {
     }
 
     /// The policy names, in the order of [`Eviction::ALL`].
-    pub const NAMES: [&'static str; 8] = {
-        let mut names = [""; 8];
+    pub const NAMES: [&'static str; Eviction::ALL.len()] = {
+        let mut names = [""; Eviction::ALL.len()];
         let mut index = 0;
         while index < names.len() {
             names[index] = Eviction::ALL[index].name();
@@ -155,10 +183,40 @@ impl Policies {
             && (record.deadline().is_some() || !eviction.spares_lasting())
     }
 
-    /// Whether the shard or any database has an LRU policy.
-    pub(crate) fn any_is_lru(&self) -> bool {
-        let is_lru = |policy| matches!(policy, Eviction::AllKeysLru | Eviction::VolatileLru);
-        is_lru(self.shard) || self.by_db.iter().flatten().copied().any(is_lru)
+    /// The policies of the shard and of its databases, as they are configured.
+    fn configured(&self) -> impl Iterator<Item = Eviction> {
+        self.by_db.iter().flatten().copied().chain([self.shard])
+    }
+
+    /// Whether the shard or any database orders keys by the time of their last use.
+    pub(crate) fn any_uses_recency(&self) -> bool {
+        self.configured().any(Eviction::uses_recency)
+    }
+
+    /// What the access bits of all records must hold.
+    pub(crate) fn tracking(&self) -> Tracking {
+        if self.shard.counts_uses() {
+            Tracking::Frequency
+        } else if self
+            .configured()
+            .any(|policy| policy == Eviction::AllKeysAdaptive)
+        {
+            Tracking::Adaptive
+        } else {
+            Tracking::Recency
+        }
+    }
+
+    /// Whether a read of a key of `db` does not count as use.
+    #[inline(never)]
+    pub(crate) fn ignores_reads(&self, db: Db) -> bool {
+        let own = self.by_db.get(usize::from(db.0)).copied().flatten();
+        own.unwrap_or(self.shard).ignores_reads()
+    }
+
+    /// Whether [`Policies::ignores_reads`] can be true.
+    pub(crate) fn any_ignores_reads(&self) -> bool {
+        self.configured().any(Eviction::ignores_reads)
     }
 
     /// The number of keys that may be evicted at the server's limit, where both the shard's policy

@@ -4,7 +4,7 @@
 //! of the timer wheel. The best candidates of all samples so far wait in a pool. The choice depends
 //! only on the shard's seed and history.
 
-use super::{AccessClock, AccessTracker, Eviction, Evictor, Policies, Tracking};
+use super::{AccessClock, AccessTracker, Eviction, Evictor, Policies};
 use crate::collection::{LargeId, Larges};
 use crate::expire::handle_of;
 use crate::key::{Db, Key, KeySeed, PartitionId};
@@ -118,12 +118,7 @@ pub(crate) struct Context<'a> {
 impl Pool {
     /// How many sampled keys pay for one eviction.
     #[inline(never)]
-    fn keys_per_eviction(
-        &mut self,
-        eviction: Eviction,
-        tracking: Tracking,
-        counts: Counts,
-    ) -> usize {
+    fn keys_per_eviction(&mut self, eviction: Eviction, counts: Counts) -> usize {
         if counts.hits.abs_diff(self.period_start.hits) >= FLOOD_HITS_MAX {
             self.is_flooded = false;
             self.period_start = counts;
@@ -131,9 +126,9 @@ impl Pool {
             self.is_flooded = true;
             self.period_start = counts;
         }
-        match (eviction, tracking) {
-            (Eviction::AllKeysLru, Tracking::Recency) => SAMPLE_LRU,
-            (Eviction::AllKeysLru, _) if self.is_flooded => SAMPLE_FLOOD,
+        match eviction {
+            Eviction::AllKeysLru | Eviction::AllKeysLrm => SAMPLE_LRU,
+            Eviction::AllKeysAdaptive if self.is_flooded => SAMPLE_FLOOD,
             _ => SAMPLE,
         }
     }
@@ -277,8 +272,7 @@ impl Evictor {
                     });
                 }
             } else if attempt <= SAMPLE_ATTEMPTS && eviction != Eviction::NoEviction {
-                let tracking = cx.access.tracking();
-                let keys_per_eviction = self.pool.keys_per_eviction(eviction, tracking, cx.counts);
+                let keys_per_eviction = self.pool.keys_per_eviction(eviction, cx.counts);
                 let mut sampler = Sampler {
                     heap: cx.heap,
                     dbs: cx.dbs,
@@ -370,10 +364,16 @@ fn score_of(
     clock: AccessClock,
     now: u64,
 ) -> u64 {
-    if eviction == Eviction::VolatileTtl {
-        u64::MAX - record.deadline().map_or(u64::MAX, |deadline| deadline.0)
-    } else {
-        access.coldness(record.access(), clock, now)
+    match eviction {
+        Eviction::VolatileTtl => {
+            u64::MAX - record.deadline().map_or(u64::MAX, |deadline| deadline.0)
+        }
+        // The access bits may also have use counts, for another database's policy.
+        Eviction::AllKeysLru
+        | Eviction::VolatileLru
+        | Eviction::AllKeysLrm
+        | Eviction::VolatileLrm => clock.idle_ms(record.access()),
+        _ => access.coldness(record.access(), clock, now),
     }
 }
 
@@ -412,17 +412,17 @@ impl Sampler<'_> {
             && eviction.spares_lasting()
             && attempt != attempt_with_tables
             && self.has_few_volatile_keys();
-        let sampled = match (eviction, access.tracking()) {
+        let sampled = match eviction {
             _ if self.spares_keys_on_disk => self.sample_tables(|record| {
                 let is_eligible = !eviction.spares_lasting() || record.deadline().is_some();
                 (is_eligible && !record.is_on_disk()).then(|| score(record))
             }),
             _ if uses_wheel => self.sample_wheel(score),
             // The most common policies get their own loops.
-            (Eviction::AllKeysLru, Tracking::Recency) => {
+            Eviction::AllKeysLru | Eviction::AllKeysLrm => {
                 self.sample_tables(move |record| Some(clock.idle_ms(record.access())))
             }
-            (Eviction::AllKeysLru, _) => {
+            Eviction::AllKeysAdaptive => {
                 self.sample_tables(move |record| Some(clock.weighted_idle_ms(record.access())))
             }
             _ => self.sample_tables(|record| {

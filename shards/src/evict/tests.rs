@@ -383,12 +383,11 @@ fn idle_ms(shard: &Shard, index: usize, now: u64) -> u64 {
 
 /// The hit ratio on Zipf keys at 50 requests per millisecond, among as many keys that are used only
 /// once.
-fn hit_ratio_with_scan(configure: fn(&mut Shard), has_fine_clock: bool) -> f64 {
-    let mut shard = shard(9, Eviction::AllKeysLru, 170_000);
+fn hit_ratio_with_scan(eviction: Eviction, has_fine_clock: bool) -> f64 {
+    let mut shard = shard(9, eviction, 170_000);
     let zipf = Zipf::new(20_000);
     let mut rng = Rng::new(1);
     let mut hits = 0;
-    configure(&mut shard);
     for step in 0..50_000 {
         let now = START + step as u64 / 25;
         if has_fine_clock && step % 2500 == 0 {
@@ -408,9 +407,9 @@ fn hit_ratio_with_scan(configure: fn(&mut Shard), has_fine_clock: bool) -> f64 {
 
 #[test]
 fn the_fine_clock_and_the_adaptive_policy_each_raise_the_hit_ratio() {
-    let coarse = hit_ratio_with_scan(|_| {}, false);
-    let fine = hit_ratio_with_scan(|_| {}, true);
-    let adaptive = hit_ratio_with_scan(Shard::set_adaptive_eviction, true);
+    let coarse = hit_ratio_with_scan(Eviction::AllKeysLru, false);
+    let fine = hit_ratio_with_scan(Eviction::AllKeysLru, true);
+    let adaptive = hit_ratio_with_scan(Eviction::AllKeysAdaptive, true);
     assert!(
         fine > coarse + 0.02 && adaptive > fine + 0.05,
         "{coarse}, {fine}, {adaptive}"

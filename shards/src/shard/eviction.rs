@@ -24,21 +24,16 @@ impl Shard {
     /// Sets the eviction policy. After a switch between LRU and LFU, existing access bits are
     /// reinterpreted and correct themselves with use.
     pub fn set_eviction(&mut self, eviction: Eviction, lfu: Lfu) {
-        let tracking = if eviction.counts_uses() {
-            Tracking::Frequency
-        } else {
-            Tracking::Recency
-        };
         self.evictor.set_policy(eviction);
-        self.access.set_tracking(&mut self.heap, tracking, lfu);
+        self.track_access_for_policies(lfu);
     }
 
-    /// Sets the `allkeys-adaptive` policy, which is `allkeys-lru` with access data in which keys
-    /// that are seldom used age faster.
-    pub fn set_adaptive_eviction(&mut self) {
-        self.evictor.set_policy(Eviction::AllKeysLru);
-        self.access
-            .set_tracking(&mut self.heap, Tracking::Adaptive, self.access.lfu());
+    /// Call after a change of the shard's policy or of a database's.
+    pub(super) fn track_access_for_policies(&mut self, lfu: Lfu) {
+        let tracking = self.evictor.policies().tracking();
+        self.access.set_tracking(&mut self.heap, tracking, lfu);
+        self.has_lrm_policy = self.evictor.policies().any_ignores_reads();
+        self.set_no_touch(self.no_touch);
     }
 
     /// The current policy.
@@ -49,8 +44,8 @@ impl Shard {
     /// Decodes the access bits of this shard's records for an RDB file. As in Redis, the file gets
     /// nothing unless a policy uses them.
     pub fn usage_decoder(&self, now: u64) -> impl Fn(u32) -> KeyUsage {
-        let is_used =
-            self.evictor.policies().any_is_lru() || self.access.tracking() == Tracking::Frequency;
+        let is_used = self.evictor.policies().any_uses_recency()
+            || self.access.tracking() == Tracking::Frequency;
         move |access| match is_used {
             true => self.access.key_usage(access, now),
             false => KeyUsage::default(),
@@ -61,7 +56,8 @@ impl Shard {
     /// these calls, to one second.
     pub fn age_access_times(&mut self, now: u64) {
         // Spilling and compression order values by their last use, whatever the policy.
-        let needs_fine = self.evictor.policies().any_is_lru() || self.spills() || self.compresses();
+        let needs_fine =
+            self.evictor.policies().any_uses_recency() || self.spills() || self.compresses();
         self.access.age(&mut self.heap, &self.dbs, needs_fine, now);
     }
 

@@ -16,6 +16,7 @@ impl Shard {
     pub fn set_bounds(&mut self, each: Vec<Bound>) {
         self.evictor
             .set_db_policies(each.iter().map(|bound| bound.eviction).collect());
+        self.track_access_for_policies(self.access.lfu());
         self.quotas.set(each);
         self.weigh_larges();
     }
@@ -213,6 +214,51 @@ mod tests {
             Ok(()),
             "existing keys can be written"
         );
+    }
+
+    /// Fills database 1 to its quota, reads its ten oldest keys three times, and then adds new keys
+    /// that nobody reads. Returns how many of the ten are left.
+    fn popular_keys_kept(of_shard: Eviction, of_db: Eviction, new_keys: u64) -> usize {
+        let mut shard = shard(Bound {
+            keys_max: Some(200),
+            eviction: Some(of_db),
+            ..Bound::default()
+        });
+        shard.set_eviction(of_shard, crate::evict::Lfu::default());
+        fill(&mut shard, 1, 200).unwrap();
+        let popular = Vec::from_iter((0..10).map(|number| format!("key:{number}")));
+        let mut now = NOW + 300_000;
+        for name in popular.iter().cycle().take(30) {
+            let key = shard.key(name.as_bytes());
+            assert!(shard.read_key(Db(1), &key, now).is_some());
+        }
+        for number in 0..new_keys {
+            now += 1000;
+            shard.make_room_in(Db(1), 1, now).unwrap();
+            let name = format!("new:{number}");
+            let key = shard.key(name.as_bytes());
+            shard.put(Db(1), &key, Kind::String, b"v", Expiry::Never, now);
+        }
+        let is_kept = |name: &&String| {
+            let key = shard.key(name.as_bytes());
+            shard.peek_key(Db(1), &key, now).is_some()
+        };
+        popular.iter().filter(is_kept).count()
+    }
+
+    #[test]
+    fn a_database_has_its_own_policy_whatever_the_shard_has() {
+        use Eviction::{AllKeysAdaptive, AllKeysLrm, AllKeysLru, NoEviction};
+        for of_shard in [NoEviction, AllKeysLru, AllKeysLrm, AllKeysAdaptive] {
+            let kept = [
+                (AllKeysLru, 100),
+                (AllKeysLrm, 100),
+                (AllKeysLru, 600),
+                (AllKeysAdaptive, 600),
+            ]
+            .map(|(of_db, new_keys)| popular_keys_kept(of_shard, of_db, new_keys));
+            assert_eq!(kept, [10, 0, 0, 10], "{of_shard:?}");
+        }
     }
 
     #[test]

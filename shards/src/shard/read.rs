@@ -194,7 +194,7 @@ impl Shard {
         if is_stub {
             return self.read_cold(db, key, (place, handle), now, may_defer);
         }
-        if !self.no_read_touch {
+        if self.read_is_use(db) {
             self.update_access(handle, access, now);
         }
         Ok(Some((handle, self.raw_record(handle))))
@@ -249,13 +249,13 @@ impl Shard {
     /// and [`Shard::touch`] still update it.
     pub fn set_no_touch(&mut self, on: bool) {
         self.no_touch = on;
-        self.no_read_touch = on || self.only_writes_touch;
+        self.may_ignore_reads = on || self.has_lrm_policy;
     }
 
-    /// Sets whether reads leave access data unchanged, which turns an LRU policy into LRM.
-    pub fn set_only_writes_touch(&mut self, on: bool) {
-        self.only_writes_touch = on;
-        self.no_read_touch = on || self.no_touch;
+    /// Whether a read of a key of `db` updates its access data.
+    #[inline(always)]
+    pub(super) fn read_is_use(&self, db: Db) -> bool {
+        !self.may_ignore_reads || !(self.no_touch || self.evictor.policies().ignores_reads(db))
     }
 
     /// Looks up a key without side effects, for conditions and `OBJECT`.

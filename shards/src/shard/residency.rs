@@ -78,7 +78,7 @@ impl Shard {
             self.note_miss(db, key);
             return Ok(None);
         }
-        if !self.no_read_touch {
+        if self.read_is_use(db) {
             self.mark_used(stub, now);
         }
         let used_bytes = self.used_bytes();

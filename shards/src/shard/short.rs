@@ -96,7 +96,14 @@ impl Shard {
             reply.null();
             return true;
         };
-        let found = self.read_short(handle, key, now, |_| Tag::STRING, |_, value| Some(value));
+        let found = self.read_short(
+            db,
+            handle,
+            key,
+            now,
+            |_| Tag::STRING,
+            |_, value| Some(value),
+        );
         let Some(value) = found else {
             return false;
         };
@@ -116,6 +123,7 @@ impl Shard {
             return ShortItem::Absent;
         };
         let found = self.read_short(
+            db,
             handle,
             key,
             now,
@@ -133,6 +141,7 @@ impl Shard {
     pub(crate) fn read_short_fresh(&mut self, db: Db, key: &Key<'_>, now: u64) -> Option<&[u8]> {
         let handle = self.first_match(db, key)?;
         self.read_short(
+            db,
             handle,
             key,
             now,
@@ -156,12 +165,14 @@ impl Shard {
     #[inline(always)]
     fn read_short<'s, T>(
         &'s mut self,
+        db: Db,
         handle: Handle,
         key: &Key<'_>,
         now: u64,
         tag_in: impl FnOnce(&[u8]) -> Tag,
         decode: impl FnOnce(Tag, &'s [u8]) -> Option<T>,
     ) -> Option<T> {
+        let is_use = self.read_is_use(db);
         let slot = self.heap.slot_mut(handle)?;
         let tag = tag_in(slot);
         let string = ShortString::live(slot, tag, key.bytes, now)?;
@@ -169,7 +180,7 @@ impl Shard {
         let ShortString { head, rest, .. } = string;
         let decoded = decode(tag, <[u8]>::get(rest, ..len)?)?;
         self.counts.hits += 1;
-        if !self.no_read_touch {
+        if is_use {
             let access = record::access_of(head);
             let used = self.access.used(access, now, &mut self.rng);
             if used != access {
