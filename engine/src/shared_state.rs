@@ -43,9 +43,9 @@ use persistence::snapshot::{AfterSave, FinalSave, SaveOutcome, Snapshots};
 use persistence::spill::SharedSpill;
 use persistence::wal::barrier::BarrierProgress;
 use persistence::wal::journal::JournalQueue;
+use shards::MemoryLedger;
 use shards::headroom::HeadroomLedger;
 use shards::system::Records;
-use shards::{Eviction, MemoryLedger};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use telemetry::custom::CustomMetrics;
@@ -571,9 +571,7 @@ impl Server for SharedState {
 fn evicts_by_use(settings: &Settings) -> bool {
     let overrides = settings.namespaces.iter().filter_map(|each| each.eviction);
     let mut policies = overrides.chain([settings.policy]);
-    policies.any(|policy| {
-        policy.counts_uses() || matches!(policy, Eviction::AllKeysLru | Eviction::VolatileLru)
-    })
+    policies.any(|policy| policy.counts_uses() || policy.uses_recency())
 }
 
 #[cfg(test)]

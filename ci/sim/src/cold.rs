@@ -34,17 +34,17 @@ pub(crate) fn is_all_cold() -> bool {
 /// Sets `disk-limit`, which `CONFIG SET` cannot.
 pub fn set_disk_limit(settings: &mut Settings, bytes: u64) {
     // The first call wins, so that a test's own limit outlasts `configure`.
-    settings.change_extended(|extended| _ = extended.disk_limit.get_or_insert(bytes));
+    settings.disk_limit.get_or_insert(bytes);
 }
 
 /// Adapts the settings of a server that is about to start.
 pub(crate) fn configure(settings: &mut Settings) {
     if IS_ALL_COMPRESSED.get() {
         let all = "all".parse().expect("it is a mode");
-        settings.change_extended(|extended| extended.value_compression = Some(all));
+        settings.value_compression = Some(all);
     }
     if IS_ALL_COLD.get() {
         set_disk_limit(settings, 64 << 20);
-        settings.change_extended(|extended| extended.spills_all = true);
+        settings.spills_all = true;
     }
 }

@@ -47,27 +47,9 @@ pub fn descriptions() -> BTreeMap<&'static str, Description> {
             },
         )
     });
-    let process = [
-        (
-            "daemonize",
-            "Run in the background, unless started by systemd with Type=notify or as PID 1.",
-            Kind::Switch,
-        ),
-        (
-            "logfile",
-            "Append the log to this file instead of standard error.",
-            Kind::Text("a path"),
-        ),
-        (
-            "pidfile",
-            "File that holds the process ID while the server runs.",
-            Kind::Text("a path"),
-        ),
-    ];
     let startup_only = FIXED
         .iter()
         .map(|fixed| (fixed.name, help(fixed.name), fixed.kind))
-        .chain(process.map(|(name, summary, kind)| (name, summary.to_owned(), kind)))
         .map(|(name, summary, kind)| {
             (
                 name,
@@ -81,7 +63,7 @@ pub fn descriptions() -> BTreeMap<&'static str, Description> {
         });
     let replica_set = OPTIONS.iter().map(|option| {
         let summary = format!("{}.", option.help);
-        let default = option.kind.show(option.default);
+        let default = option.kind.show(&option.default_value());
         (
             option.name,
             Description {
@@ -98,12 +80,5 @@ pub fn descriptions() -> BTreeMap<&'static str, Description> {
 /// Default values by name, as `CONFIG GET` shows them. A setting that is missing here defaults to
 /// the empty string.
 pub fn default_values() -> BTreeMap<&'static str, String> {
-    Settings::default()
-        .pairs()
-        .chain(
-            OPTIONS
-                .iter()
-                .map(|option| (option.name, option.default.to_owned())),
-        )
-        .collect()
+    Settings::default().pairs().collect()
 }

@@ -55,17 +55,21 @@ impl TlsFile {
     /// changes.
     pub fn of_peers(settings: &Settings) -> Vec<TlsFile> {
         let files = [
-            ("peer-tls-cert-file", Contents::Chain),
-            ("peer-tls-ca-cert-file", Contents::Authorities),
+            (
+                "peer-tls-cert-file",
+                &settings.peers.tls_cert_file,
+                Contents::Chain,
+            ),
+            (
+                "peer-tls-ca-cert-file",
+                &settings.peers.tls_ca_cert_file,
+                Contents::Authorities,
+            ),
         ];
-        let file = |(setting, contents)| {
-            let path = settings
-                .fixed
-                .get(setting)
-                .filter(|path| !path.is_empty())?;
+        let file = |(setting, path, contents): (_, &Option<_>, _)| {
             Some(TlsFile {
                 setting,
-                path: path.into(),
+                path: path.clone()?,
                 contents,
             })
         };
@@ -78,8 +82,7 @@ impl TlsFile {
         if self.contents == Contents::Key {
             return None;
         }
-        let text = std::fs::read(&self.path).ok()?;
-        let pem = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&text);
+        let pem = decoding::read(&self.path).ok()?;
         let expiry_of = |der: CertificateDer<'_>| {
             Some(
                 X509Certificate::from_der(&der)
@@ -90,7 +93,7 @@ impl TlsFile {
                     .timestamp(),
             )
         };
-        let times = CertificateDer::pem_slice_iter(pem)
+        let times = CertificateDer::pem_slice_iter(&pem)
             .flatten()
             .filter_map(expiry_of);
         // A chain needs all its certificates. A list of authorities often still has one that was

@@ -7,8 +7,8 @@
 
 use crate::ConfigError;
 use crate::args::human_bytes;
+use crate::settings::DISK_LIMIT_PER_CORE_MIN;
 use crate::settings::Settings;
-use crate::settings::extended::DISK_LIMIT_PER_CORE_MIN;
 use std::fs;
 use std::io::ErrorKind;
 use std::path::Path;
@@ -21,19 +21,18 @@ const PREFIX: &str = "corewheel disk-limit ";
 
 /// What the file must contain, or `None` if the directory never had the setting.
 pub fn file_text(settings: &Settings) -> Option<String> {
-    let bytes = settings.extended().disk_limit?;
+    let bytes = settings.disk_limit?;
     Some(format!("{PREFIX}{bytes}\n"))
 }
 
 /// Takes the directory's value unless the setting is configured, and validates the result.
 pub(crate) fn resolve(settings: &mut Settings) -> Result<(), ConfigError> {
     let remembered = settings.dir.as_deref().map(load).transpose()?.flatten();
-    settings.change_extended(|extended| extended.disk_limit = extended.disk_limit.or(remembered));
-    let extended = settings.extended();
-    let bytes = extended.disk_limit_bytes();
+    settings.disk_limit = settings.disk_limit.or(remembered);
+    let bytes = settings.disk_limit_bytes();
     let bytes_min = DISK_LIMIT_PER_CORE_MIN * settings.cpus.len() as u64;
     Err(ConfigError::Conflict(match bytes {
-        0 if extended.spills_all => "disk-spill-all needs --disk-limit".into(),
+        0 if settings.spills_all => "disk-spill-all needs --disk-limit".into(),
         0 => return Ok(()),
         _ if settings.dir.is_none() => "--disk-limit needs --dir".into(),
         _ if bytes < bytes_min => format!(

@@ -39,6 +39,16 @@ pub enum GatewayPort {
     At(u16),
 }
 
+impl GatewayPort {
+    /// `None` if it is off.
+    pub fn number(self) -> Option<u16> {
+        match self {
+            GatewayPort::Off => None,
+            GatewayPort::At(port) => Some(port),
+        }
+    }
+}
+
 impl std::fmt::Display for GatewayPort {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {

@@ -21,14 +21,14 @@ const KEY_BYTES: usize = 32;
 pub struct Keyring(Arc<BTreeMap<u32, Zeroizing<[u8; KEY_BYTES]>>>);
 
 impl Keyring {
-    /// Parses lines of a positive key number and 64 hexadecimal digits. Ignores a byte-order mark,
+    /// Parses lines of a positive key number and 64 hexadecimal digits. Ignores
     /// empty lines and `#` comments.
     ///
     /// # Errors
     /// Names the invalid line and the problem, but never the line's contents.
     pub fn parse(text: &str) -> Result<Keyring, String> {
         let mut keys = BTreeMap::new();
-        for (index, line) in text.trim_start_matches('\u{feff}').lines().enumerate() {
+        for (index, line) in text.lines().enumerate() {
             let line = line.split('#').next().unwrap_or_default().trim();
             if line.is_empty() {
                 continue;
@@ -149,7 +149,7 @@ mod tests {
     #[test]
     fn parses_keys_and_uses_the_highest_number() {
         let keys = Keyring::parse(&format!(
-            "\u{feff}# made in spring\n\n7 {A} # current\r\n  3   {B}  \n"
+            "# made in spring\n\n7 {A} # current\r\n  3   {B}  \n"
         ))
         .unwrap();
         assert_eq!(

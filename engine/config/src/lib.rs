@@ -5,7 +5,6 @@ pub mod args;
 pub mod baseline;
 pub mod catalog;
 pub mod certificates;
-mod compat;
 pub mod compression;
 pub mod disk_limit;
 pub mod durability;

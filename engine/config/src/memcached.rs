@@ -33,7 +33,7 @@ impl Default for MemcachedSettings {
 impl Settings {
     /// Where the memcached port listens.
     pub fn memcached_addresses(&self) -> Vec<SocketAddr> {
-        match self.extended().memcached.port {
+        match self.memcached.port {
             0 => Vec::new(),
             port => addresses(&self.bind)
                 .into_iter()
@@ -44,7 +44,7 @@ impl Settings {
 
     /// Fails if the memcached port cannot work with the other settings.
     pub(crate) fn check_memcached(&self) -> Result<(), ConfigError> {
-        let memcached = self.extended().memcached;
+        let memcached = &self.memcached;
         let port = memcached.port;
         let conflict = |why: String| Err(ConfigError::Conflict(why));
         let is_per_core = self.cluster_port_first.is_some_and(|first| {

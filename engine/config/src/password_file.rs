@@ -3,8 +3,6 @@
 use crate::error::ConfigError;
 use crate::redis_conf::directives::{canonical_name, without_effect};
 use crate::settings::Secret;
-use base::text_file::strip_bom;
-use std::fs::File;
 use std::io::Read;
 use std::path::Path;
 
@@ -36,13 +34,13 @@ pub(crate) fn read(path: &Path) -> Result<Secret, ConfigError> {
     let shown = path.display();
     let mut bytes = zeroize::Zeroizing::new(Vec::new());
     let read =
-        File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
+        decoding::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
     read.map_err(|error| ConfigError::Credentials(format!("cannot read {shown}: {error}")))?;
     parse(&bytes).map_err(|reason| ConfigError::Credentials(format!("{shown}: {reason}")))
 }
 
 fn parse(bytes: &[u8]) -> Result<Secret, String> {
-    if let Some(kind) = other_kind(strip_bom(bytes)?) {
+    if let Some(kind) = other_kind(bytes) {
         return Err(format!(
             "this is {kind}; the first line must be the password and nothing else"
         ));
@@ -108,7 +106,7 @@ mod tests {
             (b"-----BEGIN PRIVATE KEY-----\nabc\n", "PEM"),
             (b"REDIS0011\xfa\tredis-ver", "RDB"),
             (b"\x7fELF\x02\x01", "program"),
-            (b"\xef\xbb\xbf# The password\r\nsecret\r\n", "comment"),
+            (b"# The password\r\nsecret\r\n", "comment"),
             (b"requirepass secret\n", "configuration"),
             (b"bind 127.0.0.1\nport 6379\n", "configuration"),
             (b"daemonize yes\nport 6379\n", "configuration"),

@@ -1,5 +1,6 @@
 //! A summary of the authentication in force, for the startup banner and `config check`.
 
+use crate::args::Switch;
 use crate::settings::{Settings, addresses};
 use crate::tls::ClientCertificates;
 use auth::{DEFAULT_USER, Users};
@@ -91,11 +92,8 @@ impl Protection {
 
 /// Whether every TCP port, including the gateway's, requires a client certificate.
 fn requires_certificates(settings: &Settings) -> bool {
-    let is_tls_only = !settings.has_plain_port()
-        && settings
-            .fixed
-            .get("http-plain")
-            .is_some_and(|value| value == "off");
+    let is_tls_only =
+        !settings.has_plain_port() && settings.startup.http_plain == Some(Switch::Off);
     is_tls_only && settings.tls.clients() == ClientCertificates::Yes
 }
 
@@ -128,7 +126,11 @@ mod tests {
             settings
                 .listens
                 .extend(has_plain_port.then(|| netio::Listen::Tcp(([0; 4], 7000).into())));
-            settings.fixed.insert("http-plain", http_plain.to_owned());
+            settings.startup = crate::args::ServerOptions {
+                http_plain: clap::ValueEnum::from_str(http_plain, false).ok(),
+                ..Default::default()
+            }
+            .into();
             let Protection { summary, warnings } = Protection::configured(&settings);
             assert_eq!(
                 [summary.contains("certificate"), warnings.is_empty()],

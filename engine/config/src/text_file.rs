@@ -1,8 +1,7 @@
-//! Reads configuration files and detects their encoding and format.
+//! Reads configuration files, and names their format.
 
 use super::ConfigError;
-use base::text_file::strip_bom;
-use std::fs::File;
+use clap::ValueEnum;
 use std::io::Read;
 use std::path::Path;
 
@@ -10,8 +9,8 @@ use std::path::Path;
 const FILE_BYTES_MAX: usize = 16 << 20;
 
 /// The syntax of a configuration file.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Format {
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Format {
     Toml,
     Yaml,
     Json,
@@ -20,18 +19,12 @@ pub(super) enum Format {
 }
 
 impl Format {
-    /// Uses the extension if it names a format. Otherwise the file is TOML, unless it starts with
-    /// `<` or with `name value`.
-    pub(super) fn detect(path: &Path, text: &str) -> Format {
-        let first = text
-            .lines()
-            .map(str::trim)
-            .find(|line| !line.is_empty() && !line.starts_with('#'));
-        let is_directive = first
-            .and_then(|line| line.split_once([' ', '\t']))
-            .is_some_and(|(name, value)| {
-                !name.contains('=') && !value.trim_start().starts_with('=')
-            });
+    /// The format that `--config-format` has `given`, or else the one that the extension names.
+    /// Any other file is a `redis.conf`, because Redis accepts one of any name.
+    pub(super) fn of(path: &Path, given: Option<Format>) -> Format {
+        if let Some(format) = given {
+            return format;
+        }
         match path
             .extension()
             .unwrap_or_default()
@@ -42,17 +35,15 @@ impl Format {
             Some("yaml" | "yml") => Format::Yaml,
             Some("toml") => Format::Toml,
             Some("xml") => Format::Xml,
-            _ if text.trim_start().starts_with('<') => Format::Xml,
-            _ if is_directive => Format::Redis,
-            _ => Format::Toml,
+            _ => Format::Redis,
         }
     }
 }
 
-/// Reads a UTF-8 file. Comment lines may use another encoding.
+/// Reads a text file. Comment lines need not be valid UTF-8.
 pub(super) fn read(path: &Path) -> Result<String, ConfigError> {
     let mut bytes = Vec::new();
-    let result = File::open(path)
+    let result = decoding::open(path)
         .and_then(|file| file.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes));
     if result.map_err(|error| ConfigError::read(path, error))? > FILE_BYTES_MAX {
         return Err(ConfigError::read(
@@ -60,7 +51,6 @@ pub(super) fn read(path: &Path) -> Result<String, ConfigError> {
             format!("the file is larger than {FILE_BYTES_MAX} bytes"),
         ));
     }
-    let bytes = strip_bom(&bytes).map_err(|reason| ConfigError::read(path, reason))?;
     let is_invalid =
         |line: &[u8]| !line.trim_ascii_start().starts_with(b"#") && str::from_utf8(line).is_err();
     match bytes.split(|byte| *byte == b'\n').position(is_invalid) {
@@ -68,6 +58,6 @@ pub(super) fn read(path: &Path) -> Result<String, ConfigError> {
             path,
             format!("line {} is not valid UTF-8", index + 1),
         )),
-        None => Ok(String::from_utf8_lossy(bytes).into_owned()),
+        None => Ok(String::from_utf8_lossy(&bytes).into_owned()),
     }
 }

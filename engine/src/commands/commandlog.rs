@@ -91,7 +91,7 @@ fn gather<K: Kernel>(
     measure: Measure,
     then: impl FnOnce(&[LargeCommand], &mut Reply<'_>) + Send + 'static,
 ) {
-    let settings = ctx.settings().extended();
+    let settings = ctx.settings();
     let entries_max = match measure {
         Measure::Request => settings.large_requests.entries_max,
         Measure::Reply => settings.large_replies.entries_max,

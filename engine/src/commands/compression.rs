@@ -40,7 +40,7 @@ pub(super) fn write_info<K: Kernel>(
     let stats = ctx.shared().compression.total().unwrap_or_default();
     let bytes = Residencies::of(ctx, &stats, shard_bytes);
     let settings = ctx.settings();
-    let setting = settings.extended().value_compression.unwrap_or_default();
+    let setting = settings.value_compression.clone().unwrap_or_default();
     let unknown_names: Vec<&str> = setting.unknown_names(settings).collect();
     let ratio = stats.original_bytes.max(1) as f64 / stats.frame_bytes.max(1) as f64;
     let _ = write!(text, "compression_ratio:{ratio:.2}\r\n");

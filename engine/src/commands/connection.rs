@@ -159,7 +159,7 @@ pub(super) fn hello<K: Kernel>(
     let client_id = conn.client_id;
     let proto = conn.proto;
     let mut reply = Reply::new(out, proto);
-    let zone = ctx.settings().extended().availability_zone;
+    let zone = &ctx.settings().availability_zone;
     reply.map(7 + usize::from(!zone.is_empty()));
     reply.bulk(b"server");
     reply.bulk(server.as_bytes());

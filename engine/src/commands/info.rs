@@ -65,10 +65,8 @@ pub(super) fn info<K: Kernel>(
 ) {
     let mut wanted = wanted_sections(request.args().iter_from(1));
     wanted.retain(|section| *section != "spill" || ctx.shared().spill.is_on());
-    let is_compression_relevant = || {
-        ctx.shared().compression.total().is_some()
-            || ctx.settings().extended().value_compression.is_some()
-    };
+    let is_compression_relevant =
+        || ctx.shared().compression.total().is_some() || ctx.settings().value_compression.is_some();
     wanted.retain(|section| *section != "compression" || is_compression_relevant());
     let cores = cores_to_ask(&wanted, ctx.core_id(), ctx.slot_map());
     let node = ctx.node();
@@ -309,7 +307,7 @@ impl View {
             "executable": path(std::env::current_exe().ok().as_deref()),
             "config_file": path(settings.config_file.as_deref()),
             "io_threads_active": u8::from(ctx.slot_map().core_count() > 1),
-            "availability_zone": settings.extended().availability_zone,
+            "availability_zone": settings.availability_zone,
             "ignored_settings": settings.ignored_names().join(","),
             "listener0": format_args!("name=tcp{bind},port={port}"),
         );
@@ -400,7 +398,7 @@ impl View {
             "used_memory_scripts_human": human((scripts_bytes + libraries_bytes) as u64),
             "maxmemory": bytes_max,
             "maxmemory_human": human(bytes_max),
-            "maxmemory_policy": config::settings::extended::policy_name(settings),
+            "maxmemory_policy": settings.policy.name(),
             "allocator_frag_ratio": format_args!("{:.2}", self.usage.fragmentation()),
             "allocator_frag_bytes": excess.max(0),
             "allocator_rss_ratio": "1.00",
@@ -1024,7 +1022,7 @@ fn write_primary_link<K: Kernel>(
         "slave_priority": settings.replica_priority,
         "slave_read_only": u8::from(settings.replica_read_only),
         "replica_skipped_writes": ctx.shared().following.skipped().since_full_sync(),
-        "replica_announced": u8::from(settings.extended().is_announced),
+        "replica_announced": u8::from(settings.is_announced),
     );
     report
 }

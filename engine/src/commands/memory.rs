@@ -179,7 +179,7 @@ pub(super) fn doctor<K: Kernel>(
         let machine = base::host_memory::available_bytes();
         let evicted = cores.iter().map(|core| core.counts.evicted).sum();
         let max = settings.memory_bytes_max;
-        let policy = config::settings::extended::policy_name(settings);
+        let policy = settings.policy.name();
         let can_spill = ctx.shared().spill.can_spill();
         reply.verbatim(
             advice(

@@ -538,10 +538,9 @@ impl Executor {
             .slowlog
             .slower_than_ns()
             .min(self.latency.threshold_ns());
-        let extended = settings.extended();
         for (measure, log) in [
-            (Measure::Request, extended.large_requests),
-            (Measure::Reply, extended.large_replies),
+            (Measure::Request, settings.large_requests),
+            (Measure::Reply, settings.large_replies),
         ] {
             let large = &mut self.slowlog.large;
             large.configure(measure, log.bytes_min, log.entries_max);

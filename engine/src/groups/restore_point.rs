@@ -109,7 +109,7 @@ pub(super) async fn create_periodically(
         let is_backed_up = node.groups().backups.is_enabled() || node.is_archiving();
         if !is_backed_up
             || settings.is_async_group()
-            || !(1..=waited_s).contains(&u64::from(settings.extended().restore_point_every_s))
+            || !(1..=waited_s).contains(&u64::from(settings.restore_point_every_s))
             || node.feature_level() < FeatureLevel::V4
         {
             continue;

@@ -92,7 +92,7 @@ impl CompressionDriver {
     }
 
     pub(crate) fn configure(&mut self, shard: &mut Shard, settings: &Settings) {
-        let configured = settings.extended().value_compression;
+        let configured = settings.value_compression.clone();
         self.is_configured = configured.is_some();
         let setting = configured.unwrap_or(ValueCompression {
             mode: if self.is_implied {

@@ -6,7 +6,6 @@
 
 use base::slot_map::CoreId;
 use config::settings::Settings;
-use config::settings::extended::ExtendedSettings;
 use netio::MonotonicNs;
 use shards::stores::Allowance;
 use shards::{Db, Shard};
@@ -51,7 +50,8 @@ pub(crate) struct PressureStats {
 
 #[derive(Default)]
 struct State {
-    extended: ExtendedSettings,
+    history_percent_max: u8,
+    has_disk_tier: bool,
     cores: BTreeMap<CoreId, BTreeMap<Scope, Usage>>,
     totals: BTreeMap<Scope, Usage>,
     allowances: BTreeMap<Scope, Allowance>,
@@ -83,8 +83,10 @@ struct Usage {
 
 impl MemoryPressure {
     /// Every core calls this with each change of the settings, so the latest change is the last.
-    pub(crate) fn configure(&self, extended: ExtendedSettings) {
-        self.lock().extended = extended;
+    pub(crate) fn configure(&self, settings: &Settings) {
+        let mut state = self.lock();
+        state.history_percent_max = settings.history_percent_max;
+        state.has_disk_tier = settings.disk_limit_bytes() > 0;
     }
 
     /// Publishes a core's usage and gives its stores new allowances. `overhead_bytes` is its
@@ -118,7 +120,7 @@ impl MemoryPressure {
             .get(&None)
             .copied()
             .unwrap_or(Allowance::UNLIMITED);
-        let history_percent = usize::from(state.extended.history_percent_max);
+        let history_percent = usize::from(state.history_percent_max);
         drop(state);
         let uncharged_max =
             limit_of(None, settings).map_or(0, |limit| limit * history_percent / 100);
@@ -170,7 +172,7 @@ impl State {
         // A core may spend its part of one plan in two ticks, because the next plan may not have
         // seen the first.
         let parts = 2 * self.cores.len();
-        let history_percent = self.extended.history_percent_max.into();
+        let history_percent = self.history_percent_max.into();
         let server = limit_of(None, settings).map_or(Allowance::UNLIMITED, |limit| {
             self.totals[&None].allowance(limit, history_percent)
         });
@@ -219,7 +221,7 @@ impl State {
         }
         *next = MonotonicNs(now.0 + WARNING_INTERVAL_NS);
         let Some(namespace) = scope.map(|db| settings.namespaces.title(db)) else {
-            let disk = if self.extended.disk_limit_bytes() > 0 {
+            let disk = if self.has_disk_tier {
                 " or moved to disk (see disk-limit and INFO spill)"
             } else {
                 ""

@@ -156,7 +156,7 @@ impl Listeners {
         if self.state == AcceptState::GatewayOnly {
             return gateway.collect();
         }
-        let mut memcached_modes = mode(Modes::TLS, settings.extended().memcached.uses_tls);
+        let mut memcached_modes = mode(Modes::TLS, settings.memcached.uses_tls);
         memcached_modes.set(Modes::MEMCACHED, true);
         let memcached = settings.memcached_addresses().into_iter();
         let memcached = memcached.map(|addr| (Listen::Tcp(addr), memcached_modes));

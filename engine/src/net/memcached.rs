@@ -119,7 +119,7 @@ impl<K> Sessions<'_, K> {
             return Err(NO_REDIRECTS.to_owned());
         }
         let settings = &self.cx.executor.settings;
-        let memcached = settings.extended().memcached;
+        let memcached = &settings.memcached;
         conn.db = settings
             .resolve_db(memcached.namespace.as_bytes())
             .ok_or("the namespace that memcached-namespace names does not exist")?;

@@ -9,7 +9,7 @@ use base::mesh::endpoint::Channel;
 use base::request::ReplyHandle;
 use base::slot_map::CoreId;
 use config::settings::ClientClass;
-use config::settings::extended::KeyspaceScope;
+use config::settings::KeyspaceScope;
 use netio::{ConnId, Kernel, Sent};
 use persistence::commit::CommitLog;
 use shards::Db;

@@ -33,7 +33,7 @@ use crate::net::connection::{Connection, Modes};
 use base::hashing::HashMap;
 use base::request::ReplyHandle;
 use base::slot_map::CoreId;
-use config::settings::extended::KeyspaceScope;
+use config::settings::KeyspaceScope;
 use netio::ConnId;
 use order::PushKind;
 use shards::Shard;

@@ -82,6 +82,6 @@ impl Context<'_> {
 fn capacity(settings: &Settings) -> Capacity {
     Capacity {
         memory_bytes: settings.memory_bytes_max,
-        disk_bytes: settings.extended().disk_limit_bytes(),
+        disk_bytes: settings.disk_limit_bytes(),
     }
 }

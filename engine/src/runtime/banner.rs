@@ -1,6 +1,7 @@
 //! The startup banner.
 
 use crate::runtime::server::Server;
+use config::args::Switch;
 use config::args::{human_bytes, ranges};
 use config::durability::Level;
 use config::placement::{CountCause, SHARD_BYTES_MIN};
@@ -69,7 +70,7 @@ fn cores(settings: &Settings, count_cause: CountCause) -> String {
             "--cores repeats a CPU, so workers share it".to_owned()
         }
         CountCause::Cpus => "one per CPU".to_owned(),
-        CountCause::Threads if settings.extended().threads == 0 && settings.is_witness() => {
+        CountCause::Threads if settings.threads == 0 && settings.is_witness() => {
             "a witness needs no more".to_owned()
         }
         CountCause::Threads => "set by --threads".to_owned(),
@@ -146,16 +147,16 @@ pub fn banner(machine: &Server, http: &[SocketAddr], grpc: &[SocketAddr]) -> Str
         let last = first + settings.cpus.len() as u16 - 1;
         line("cluster", format!("one port per core, {first} to {last}"));
     }
-    let memcached = settings.extended().memcached;
+    let memcached = &settings.memcached;
     if memcached.port != 0 {
         let tls = if memcached.uses_tls { " with TLS" } else { "" };
-        let (port, namespace) = (memcached.port, memcached.namespace);
+        let (port, namespace) = (memcached.port, &memcached.namespace);
         line(
             "memcached",
             format!("port {port}{tls}; flush_all empties namespace {namespace}"),
         );
         if !memcached.user.is_empty() {
-            let user = memcached.user;
+            let user = &memcached.user;
             line(
                 "",
                 format!("its clients are the user {user}, without a password"),
@@ -167,16 +168,12 @@ pub fn banner(machine: &Server, http: &[SocketAddr], grpc: &[SocketAddr]) -> Str
             "peers",
             format!(
                 "{}; `corewheel cluster status` shows the replica set",
-                settings.fixed["peer-listen"]
+                settings.peers.listen
             ),
         );
     }
     if let Some(first) = http.first() {
-        let scheme = if settings
-            .fixed
-            .get("http-plain")
-            .is_some_and(|value| value == "off")
-        {
+        let scheme = if settings.startup.http_plain == Some(Switch::Off) {
             "https"
         } else {
             "http"
@@ -195,11 +192,11 @@ pub fn banner(machine: &Server, http: &[SocketAddr], grpc: &[SocketAddr]) -> Str
         format!(
             "limit {}, eviction policy {}",
             human_bytes(settings.memory_bytes_max),
-            config::settings::extended::policy_name(settings)
+            settings.policy.name()
         ),
     );
     let current = machine.shared.settings.get(settings);
-    if let Some(setting) = &current.extended().value_compression {
+    if let Some(setting) = &current.value_compression {
         line("compression", setting.to_string());
         // Until then, the stored namespaces are unknown.
         let is_restored = protection.is_some();

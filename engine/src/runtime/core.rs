@@ -46,7 +46,6 @@ use base::coordinator::COORDINATOR;
 use base::request::Arrival;
 use base::slot_map::{CoreId, SlotMap};
 use config::settings::Settings;
-use config::settings::extended::{is_adaptive, is_lrm};
 use netio::{ConnId, Event, Kernel, ListenError, MonotonicNs, Now};
 use persistence::recovery::Recovery;
 use persistence::snapshot::Snapshotter;
@@ -361,27 +360,20 @@ impl<K: Kernel> Core<K> {
 
     /// Applies new settings.
     pub(crate) fn apply_settings(&mut self, settings: Arc<Settings>) {
-        let extended = settings.extended();
-        self.pubsub.set_keyspace_scope(extended.keyspace_scope);
+        self.pubsub.set_keyspace_scope(settings.keyspace_scope);
         self.connection_migration
-            .set_enabled(extended.migrates_connections);
-        let item_bytes_max = extended.memcached.value_bytes_max;
+            .set_enabled(settings.migrates_connections);
+        let item_bytes_max = settings.memcached.value_bytes_max;
         self.executor.shard.set_item_bytes_max(item_bytes_max);
-        self.shared.memory_pressure.configure(extended);
+        self.shared.memory_pressure.configure(&settings);
         self.executor.watch_slow(&settings);
         let lfu = Lfu {
             log_factor: settings.lfu_log_factor.into(),
             decay_minutes: settings.lfu_decay_minutes.into(),
         };
-        if is_adaptive(&settings) {
-            self.executor.shard.set_adaptive_eviction();
-        } else {
-            self.executor.shard.set_eviction(settings.policy, lfu);
-        }
-        self.executor.shard.set_only_writes_touch(is_lrm(&settings));
+        self.executor.shard.set_eviction(settings.policy, lfu);
         self.executor.shard.set_pack_limits(settings.pack_limits);
-        let idmp_window = settings.extended().idmp_window;
-        self.executor.shard.set_idmp_window(idmp_window);
+        self.executor.shard.set_idmp_window(settings.idmp_window);
         self.apply_durability(&settings);
         self.replication.apply(&settings);
         self.executor.notices.set_classes(settings.notices);

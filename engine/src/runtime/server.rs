@@ -167,7 +167,6 @@ impl Server {
         K: Kernel + 'static,
         F: Fn(CoreId) -> Result<K, String> + Clone + Send + 'static,
     {
-        settings.try_extended().map_err(refused)?;
         let mut settings = settings;
         if let Some(dir) = &settings.dir
             && let Err(error) = DataDir::new(dir).release_unused_wal_space()
@@ -392,10 +391,8 @@ fn native_opener(
     backend: Backend,
     settings: &Settings,
 ) -> impl Fn(CoreId) -> Result<Native, String> + Clone + Send + use<> {
-    // Invalid settings are reported when the server starts.
-    let extended = settings.try_extended().unwrap_or_default();
     let options = Options {
-        accept_backlog: extended.tcp_backlog.max(1),
+        accept_backlog: settings.tcp_backlog.max(1),
         ..Options::default()
     };
     move |_| Native::open(&backend, options.clone()).map_err(|error| error.to_string())

@@ -59,17 +59,3 @@ fn no_replies_until_every_core_listens() {
     assert_eq!(answer, "");
     assert!(failure.contains("--cluster-port-first"), "{failure}");
 }
-
-#[test]
-fn an_invalid_setting_from_a_program_is_an_error() {
-    let options = ServerOptions {
-        port: Some(0),
-        ..ServerOptions::default()
-    };
-    let mut settings = options.into_config().unwrap().settings;
-    settings.inert.push(("disk-limit", "much".to_owned()));
-    let started =
-        Server::start_native(settings, Backend::Epoll { stepped_down: None }, &|_| Ok(()));
-    let failure = started.err().expect("the size is invalid").to_string();
-    assert!(failure.contains("\"much\" for disk-limit"), "{failure}");
-}

@@ -3,6 +3,7 @@
 
 use super::process::Pause;
 use super::{MS, RECOVERY_NS_MAX, Report, World, run_world};
+use config::replica_set::{ReadMode, ReplicationMode};
 use replication::{ASYNC_MODE, AdminRequest, InjectedBug, MODE_KEY, Role, StreamBug, WITNESS_KEY};
 use std::collections::BTreeSet;
 
@@ -52,7 +53,7 @@ pub fn run(seed: u64, case: Case, bug: Option<Bug>, report: &mut Report) -> Resu
         world.stream_bug = stream_bug;
         world.make_asynchronous();
         if matches!(case, Case::Random | Case::BusyFollowers) {
-            world.settings.fixed.insert("follower-reads", "yes".into());
+            world.settings.peers.follower_reads = true;
         }
         if matches!(case, Case::Random) {
             return world.run_random_faults();
@@ -81,11 +82,10 @@ impl World {
         self.is_strict = false;
         self.settings.durability = None;
         let backlog_bytes = [0, 4 << 10, 16 << 20, 16 << 20][self.rng.below(4) as usize];
-        self.settings.fixed.extend([
-            ("replication", ASYNC_MODE.into()),
-            ("read-mode", "lease".into()),
-            ("peer-backlog-bytes", backlog_bytes.to_string()),
-        ]);
+        let peers = &mut self.settings.peers;
+        peers.mode = ReplicationMode::Async;
+        peers.read_mode = ReadMode::Lease;
+        peers.backlog_bytes = backlog_bytes;
         let has_witness = !self.rng.one_in(4);
         for (index, node) in self.nodes.iter_mut().enumerate() {
             let metadata = &mut node.config.node.metadata;

@@ -20,6 +20,7 @@ mod tunnel;
 use crate::MAIN;
 use clients::{History, Mix, Session};
 use config::keyring::Keyring;
+use config::replica_set::ReadMode;
 use config::settings::Settings;
 use netio::Listen;
 use netio::sim::{DiskOptions, Rng, SimDisk};
@@ -257,11 +258,11 @@ impl World {
             .changed(&options.map(|(name, value)| (name.into(), value.into())))
             .expect("valid settings");
         crate::cold::configure(&mut settings);
-        let read_mode = if rng.one_in(4) { "read-index" } else { "lease" };
-        settings.fixed.extend([
-            ("read-mode", read_mode.into()),
-            ("peer-listen", "10.0.0.1:7379".into()),
-        ]);
+        if rng.one_in(4) {
+            settings.peers.read_mode = ReadMode::ReadIndex;
+        }
+        let read_mode = settings.peers.read_mode;
+        settings.peers.listen = "10.0.0.1:7379".into();
         let secret = rng.one_in(4).then(|| vec![1; 32]);
         if secret.is_some() {
             settings.keys = Keyring::parse(&format!("1 {:064x}\n", 1)).expect("a numbered key");
@@ -293,7 +294,7 @@ impl World {
             clock_errors_ms: BTreeMap::new(),
             history: History::default(),
             verifications: mpsc::channel(),
-            trace: vec![format!("{options:?}, {read_mode}")],
+            trace: vec![format!("{options:?}, {read_mode:?}")],
             report,
         }
     }
@@ -519,13 +520,10 @@ impl World {
         };
         let mut settings = self.settings.clone();
         if let Some(group) = &config.discovery.group {
-            settings
-                .fixed
-                .extend([("join", peer_address(0)), ("group", group.clone())]);
+            settings.peers.join = peer_address(0);
+            settings.peers.group.clone_from(group);
         }
-        if config.node.is_witness() {
-            settings.fixed.insert("witness", "yes".into());
-        }
+        settings.peers.is_witness = config.node.is_witness();
         self.network.set_listening(index, true);
         let clock_error_ms = self.clock_errors_ms.get(&index).copied().unwrap_or(0);
         let process = node.process.insert(Process::start(

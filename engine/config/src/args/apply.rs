@@ -84,11 +84,6 @@ impl ServerOptions {
             keep(&mut self.dir, ".".into());
         }
         settings.dir.clone_from(&self.dir);
-        settings.fixed.extend(
-            OPTIONS
-                .iter()
-                .map(|option| (option.name, option.default.to_owned())),
-        );
         for (name, entry) in sources.in_order() {
             if let Err(error) = self.apply_entry(settings, name, entry) {
                 // The text comes first, because `off` is a word of its own for settings such as
@@ -105,8 +100,7 @@ impl ServerOptions {
             }
             settings.dir.clone_from(&self.dir);
         }
-        let extended = settings.extended();
-        let defaults: &[_] = match (extended.is_cache, extended.memcached.port) {
+        let defaults: &[_] = match (settings.is_cache, settings.memcached.port) {
             (true, _) => &CACHE_DEFAULTS,
             (false, 0) => &[],
             (false, _) => &[EVICTING_DEFAULT],
@@ -202,11 +196,9 @@ impl ServerOptions {
             _ => {}
         }
         if let Some(option) = options::find(name) {
-            settings.fixed.insert(
-                option.name,
-                option.kind.check(&text).map_err(SettingError::Invalid)?,
-            );
-            return Ok(());
+            return option
+                .set(&mut settings.peers, &text)
+                .map_err(SettingError::Invalid);
         }
         if self
             .set_option(name, &text)

@@ -181,7 +181,11 @@ impl ServerArgs {
     pub fn load(&self) -> Result<LoadedConfig, ConfigError> {
         let mut options = self.options.clone();
         options.config = self.file.clone().or(options.config);
-        let mut sources = ConfigSources::load(options.config.as_deref(), std::env::vars_os())?;
+        let mut sources = ConfigSources::load(
+            options.config.as_deref(),
+            options.config_format,
+            std::env::vars_os(),
+        )?;
         let disk_limit = self
             .disk_limit
             .as_ref()
@@ -234,7 +238,11 @@ impl ServerArgs {
         mut self,
         running: &Settings,
     ) -> Result<(Settings, ConfigSources), ConfigError> {
-        let mut sources = ConfigSources::load(running.config_file.as_deref(), std::env::vars_os())?;
+        let mut sources = ConfigSources::load(
+            running.config_file.as_deref(),
+            running.startup.config_format,
+            std::env::vars_os(),
+        )?;
         sources.add_flags(&self.directives, &self.options.sets)?;
         let mut settings = Settings::default();
         self.options.apply(&mut settings, &sources)?;

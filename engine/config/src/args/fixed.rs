@@ -4,7 +4,36 @@ use super::{CpuList, ServerOptions, ranges};
 use crate::settings::{HIDDEN, Kind};
 use clap::ValueEnum;
 use std::collections::BTreeMap;
+use std::fmt;
+use std::ops::Deref;
 use std::path::PathBuf;
+use std::sync::Arc;
+
+/// The options with which a server started, from all sources. Read only those in [`FIXED`] here:
+/// the others are settings, which may have changed since.
+#[derive(Clone, Default)]
+pub struct StartupOptions(Arc<ServerOptions>);
+
+impl From<ServerOptions> for StartupOptions {
+    fn from(options: ServerOptions) -> StartupOptions {
+        StartupOptions(Arc::new(options))
+    }
+}
+
+impl Deref for StartupOptions {
+    type Target = ServerOptions;
+
+    fn deref(&self) -> &ServerOptions {
+        &self.0
+    }
+}
+
+impl fmt::Debug for StartupOptions {
+    /// Leaves out the credentials that ACL rules and URLs can contain.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.fixed().fmt(f)
+    }
+}
 
 /// A startup-only option. Its description is the help text of its flag.
 pub struct Fixed {

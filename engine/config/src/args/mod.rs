@@ -9,9 +9,9 @@ mod sources;
 mod warnings;
 
 pub use super::ConfigError;
-pub(super) use apply::{known_names, settings_from};
+pub(crate) use apply::{known_names, settings_from};
 pub use command_line::{LoadedConfig, ServerArgs};
-pub use fixed::{FIXED, Fixed};
+pub use fixed::{FIXED, Fixed, StartupOptions};
 pub use redis_data::redis_data_to_load;
 pub use sources::{ConfigSources, Source};
 pub use warnings::memory_warning;
@@ -26,6 +26,7 @@ use crate::replica_set::{ReplicaSetConfig, cluster_port_offset};
 use crate::settings::{
     ConfiguredPasswords, Settings, addresses, bind_word, parse_bytes, read_keys,
 };
+use crate::text_file::Format;
 use auth::Users;
 use base::slot_map::CORE_COUNT_MAX;
 use clap::{Args, ValueEnum};
@@ -249,6 +250,15 @@ pub struct ServerOptions {
     #[arg(long, value_name = "FILE", env = "COREWHEEL_CONFIG")]
     pub config: Option<PathBuf>,
 
+    /// Format of the configuration file. Default: the one that its extension names, or else redis.
+    #[arg(
+        long,
+        value_enum,
+        value_name = "FORMAT",
+        env = "COREWHEEL_CONFIG_FORMAT"
+    )]
+    pub config_format: Option<Format>,
+
     /// Set by the previous process during a hot restart.
     #[arg(long, hide = true)]
     pub take_over: bool,
@@ -405,7 +415,7 @@ impl ServerOptions {
             own: settings.password.clone(),
             origin: settings.origin_password.clone(),
         };
-        settings.fixed.extend(self.fixed());
+        settings.startup = self.clone().into();
         ReplicaSetConfig::from_settings(&settings)?;
         settings.check_memcached()?;
         let may_lack_ports = self.cluster_ports.is_none() && self.cluster_port_first.is_none();
@@ -530,7 +540,7 @@ impl ServerOptions {
         let topology = Topology::read().map_err(|error| {
             ConfigError::Conflict(format!("cannot read the CPU affinity: {error}"))
         })?;
-        let threads = settings.extended().threads;
+        let threads = settings.threads;
         let request = match &self.cores {
             Some(_) if threads > 0 => {
                 return Err(ConfigError::Conflict(

@@ -6,8 +6,8 @@
 
 use super::{ConfigError, ConfigSources};
 use crate::redis_conf::directives::DATA_FILES;
+use crate::settings::LoadRedisData;
 use crate::settings::Settings;
-use crate::settings::extended::LoadRedisData;
 use std::path::{Path, PathBuf};
 
 /// The file that every Corewheel data directory has.
@@ -30,7 +30,7 @@ pub fn redis_data_to_load(
     if !is_first_start
         || is_joining
         || !is_redis_configuration(settings, sources)
-        || settings.extended().load_redis_data == LoadRedisData::No
+        || settings.load_redis_data == LoadRedisData::No
     {
         return Ok(None);
     }

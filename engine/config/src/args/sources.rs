@@ -17,6 +17,7 @@ const PREFIX: &str = "COREWHEEL_";
 /// and deployment scripts commonly set.
 const NO_SETTINGS: &[&str] = &[
     "CONFIG",
+    "CONFIG_FORMAT",
     "CONNECT",
     "ENCRYPTION_KEY",
     "FROM_PASSWORD",
@@ -136,25 +137,20 @@ impl fmt::Display for Source {
 }
 
 impl ConfigSources {
-    /// Like [`ConfigSources::load`], with the error as text.
-    pub fn read(
-        file: Option<&Path>,
-        environment: impl Iterator<Item = (OsString, OsString)>,
-    ) -> Result<ConfigSources, String> {
-        ConfigSources::load(file, environment).map_err(|error| error.to_string())
-    }
-
     /// Merges a file and the environment.
     ///
     /// # Errors
     /// If the file cannot be read or parsed.
     pub fn load(
         file: Option<&Path>,
+        format: Option<Format>,
         environment: impl Iterator<Item = (OsString, OsString)>,
     ) -> Result<ConfigSources, ConfigError> {
         let mut sources = match file {
             None => ConfigSources::default(),
-            Some(path) => ConfigSources::of(path, &text_file::read(path)?)?,
+            Some(path) => {
+                ConfigSources::parse(path, Format::of(path, format), &text_file::read(path)?)?
+            }
         };
         sources.empty_file = file
             .filter(|_| sources.entries.is_empty())
@@ -179,10 +175,14 @@ impl ConfigSources {
         Ok(sources)
     }
 
-    /// Parses the contents of a file in any supported format.
+    /// Parses the contents of a file, in the format that its name gives.
+    #[cfg(test)]
     pub(super) fn of(path: &Path, text: &str) -> Result<ConfigSources, ConfigError> {
+        ConfigSources::parse(path, Format::of(path, None), text)
+    }
+
+    fn parse(path: &Path, format: Format, text: &str) -> Result<ConfigSources, ConfigError> {
         let invalid = |reason: &dyn fmt::Display| ConfigError::syntax(path.display(), reason);
-        let format = Format::detect(path, text);
         let table: BTreeMap<String, Option<toml::Value>> = match format {
             Format::Redis => return ConfigSources::of_redis_conf(path, text),
             Format::Json => serde_json::from_str(text).map_err(|error| invalid(&error))?,
@@ -484,7 +484,8 @@ mod tests {
             ("COREWHEEL_VERSION", "0.2.0"),
             ("PATH", "/bin"),
         ];
-        let sources = ConfigSources::read(
+        let sources = ConfigSources::load(
+            None,
             None,
             variables
                 .iter()
@@ -499,9 +500,12 @@ mod tests {
             all,
             ["maxmemory-policy=\"allkeys-lru\" by COREWHEEL_MAXMEMORY_POLICY"]
         );
-        let port =
-            ConfigSources::read(None, [("COREWHEEL_PORT".into(), "7000".into())].into_iter())
-                .unwrap();
+        let port = ConfigSources::load(
+            None,
+            None,
+            [("COREWHEEL_PORT".into(), "7000".into())].into_iter(),
+        )
+        .unwrap();
         assert!(port.get("port").is_some());
     }
 }

@@ -4,7 +4,7 @@ use super::{ConfigSources, human_bytes, redis_data_to_load};
 use crate::memcached::MemcachedSettings;
 use crate::redis_conf::directives::{DATA_FILES, without_effect};
 use crate::settings::Settings;
-use crate::settings::extended::is_adaptive;
+use shards::Eviction;
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::PathBuf;
@@ -34,12 +34,11 @@ pub(super) fn collect(settings: &Settings, sources: &ConfigSources) -> Vec<Strin
     let is_set_to =
         |name, value| sources.get(name).is_some() && settings.value(name).as_deref() == Some(value);
     let has_wal = settings.durability_policy().logs();
-    let extended = settings.extended();
-    let has_memcached = extended.memcached.port != 0;
+    let has_memcached = settings.memcached.port != 0;
     let evicts_for_memcached = has_memcached
-        && !extended.is_cache
+        && !settings.is_cache
         && sources.get("maxmemory-policy").is_none()
-        && is_adaptive(settings);
+        && settings.policy == Eviction::AllKeysAdaptive;
     let differences = [
         (
             evicts_for_memcached && settings.dir.is_some(),
@@ -47,7 +46,7 @@ pub(super) fn collect(settings: &Settings, sources: &ConfigSources) -> Vec<Strin
              stored; confirm that with --cache, or set maxmemory-policy",
         ),
         (
-            !has_memcached && extended.memcached != MemcachedSettings::default(),
+            !has_memcached && settings.memcached != MemcachedSettings::default(),
             "the memcached settings have no effect without memcached-port",
         ),
         (
@@ -67,7 +66,7 @@ pub(super) fn collect(settings: &Settings, sources: &ConfigSources) -> Vec<Strin
             .filter(|(applies, _)| *applies)
             .map(|(_, warning)| warning.to_owned()),
     );
-    let disk_bytes = settings.extended().disk_limit_bytes();
+    let disk_bytes = settings.disk_limit_bytes();
     if disk_bytes > 0 && sources.get("disk-limit").is_none() {
         let limit = human_bytes(disk_bytes);
         warnings.push(format!(
@@ -125,7 +124,7 @@ pub fn memory_warning(settings: &Settings) -> Option<String> {
 
 /// The warning for more `threads` than the process can run at once.
 fn threads_warning(settings: &Settings) -> Option<String> {
-    let threads = usize::from(settings.extended().threads);
+    let threads = usize::from(settings.threads);
     let cpus = netio::placement::usable_cpu_count().ok()?;
     (threads > cpus).then(|| {
         format!(

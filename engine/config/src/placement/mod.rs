@@ -27,7 +27,7 @@ pub(crate) enum Request<'a> {
 impl Request<'_> {
     /// What the settings ask for if `cores` is not configured.
     pub(crate) fn without_cpu_list(settings: &Settings) -> Request<'static> {
-        let threads = settings.extended().threads;
+        let threads = settings.threads;
         if threads > 0 {
             return Request::Count(threads.into());
         }
@@ -60,11 +60,7 @@ pub enum CountCause {
 impl CountCause {
     /// Why the configuration has chosen the number of [`Settings::cpus`] on this machine.
     pub fn of(topology: &Topology, settings: &Settings) -> CountCause {
-        let has_cpu_list = settings
-            .fixed
-            .get("cores")
-            .is_some_and(|list| !list.is_empty());
-        if has_cpu_list {
+        if settings.startup.cores.is_some() {
             return CountCause::Cpus;
         }
         Workers::plan(topology, Request::without_cpu_list(settings)).cause

@@ -162,10 +162,14 @@ fn the_cause_of_the_count_follows_from_the_settings() {
         ..Settings::default()
     };
     assert_eq!(CountCause::of(&topology, &settings), CountCause::Memory);
-    settings.change_extended(|extended| extended.threads = 3);
+    settings.threads = 3;
     assert_eq!(CountCause::of(&topology, &settings), CountCause::Threads);
-    settings.change_extended(|extended| extended.threads = 0);
-    settings.fixed.insert("cores", "0".to_owned());
+    settings.threads = 0;
+    settings.startup = crate::args::ServerOptions {
+        cores: "0".parse().ok(),
+        ..Default::default()
+    }
+    .into();
     assert_eq!(CountCause::of(&topology, &settings), CountCause::Cpus);
 }
 

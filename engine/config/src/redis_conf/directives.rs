@@ -170,9 +170,6 @@ pub(crate) const DISCARDED: &[&str] = &[
     "vset-force-single-threaded-execution",
 ];
 
-/// Directives that the binary applies to its own process at startup.
-pub const PROCESS: &[&str] = &["daemonize", "logfile", "pidfile"];
-
 /// Directives that name Redis's data files. Only a first start reads them, to load that data.
 pub(crate) const DATA_FILES: [&str; 3] = ["appenddirname", "appendfilename", "dbfilename"];
 
@@ -201,9 +198,10 @@ pub(super) const VARIADIC: &[&str] = &[
 
 /// All directives that are accepted and have no effect. A name may occur twice.
 pub fn without_effect() -> impl Iterator<Item = &'static str> {
-    let inert = INERT.iter().map(|inert| inert.0).filter(|name| {
-        !PROCESS.contains(name) && UNSUPPORTED.iter().all(|directive| directive.name != *name)
-    });
+    let inert = INERT
+        .iter()
+        .map(|inert| inert.0)
+        .filter(|name| UNSUPPORTED.iter().all(|directive| directive.name != *name));
     inert
         .chain(DISCARDED.iter().copied())
         .chain(["maxmemory-samples"])

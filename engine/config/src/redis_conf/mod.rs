@@ -7,6 +7,7 @@ pub(super) mod rewrite;
 mod tests;
 
 use super::{ConfigError, text_file};
+use crate::args::known_names;
 use directives::{VARIADIC, canonical_name};
 use std::path::{Path, PathBuf};
 use wire::split_words;
@@ -15,6 +16,9 @@ use wire::split_words;
 const INCLUDE_DEPTH_MAX: usize = 8;
 /// Limit on the total number of included files.
 const INCLUDES_MAX: usize = 256;
+
+const NOT_A_DIRECTIVE: &str = "expected a redis.conf directive and its value; a file in another \
+    format needs that format's extension, or --config-format";
 
 /// A directive, translated to the name and value of a setting.
 pub(super) struct Directive {
@@ -38,6 +42,11 @@ impl Directive {
             return Ok(None);
         };
         let name = canonical_name(name);
+        // The text is not quoted, because the file may be a password's that was given by mistake.
+        let is_unknown_word = args.is_empty() && !known_names().any(|known| known == name);
+        if is_unknown_word || (args.len() > 1 && args[0] == "=") {
+            return Err(NOT_A_DIRECTIVE.to_owned());
+        }
         if args.is_empty() && name != "save" {
             return Err(format!("{name}: missing value"));
         }

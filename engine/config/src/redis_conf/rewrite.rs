@@ -64,23 +64,21 @@ impl Document<'_> {
     /// Updates the plaintext passwords that this file already contains, and marks them as stored.
     fn update_passwords(&mut self, settings: &mut Settings) -> Result<(), ConfigError> {
         let sources = self.load()?;
-        for (name, current, stored) in [
+        for (name, file, current, stored) in [
             (
                 "requirepass",
+                &settings.startup.requirepass_file,
                 &settings.password,
                 &mut settings.said_passwords.own,
             ),
             (
                 "masterauth",
+                &settings.startup.masterauth_file,
                 &settings.origin_password,
                 &mut settings.said_passwords.origin,
             ),
         ] {
-            let has_password_file = settings
-                .fixed
-                .get(format!("{name}-file").as_str())
-                .is_some_and(|path| !path.is_empty());
-            if has_password_file || !self.lines.iter().any(|line| sets(line, name)) {
+            if file.is_some() || !self.lines.iter().any(|line| sets(line, name)) {
                 continue;
             }
             let password =

@@ -332,10 +332,16 @@ fn rewrite_changes_only_what_differs() {
 #[test]
 fn a_file_without_settings_causes_a_warning() {
     let sandbox = Sandbox::new("empty");
-    for (text, is_empty) in [("", true), ("<html></html>", true), ("timeout = 5", false)] {
+    for (format, text, is_empty) in [
+        ("redis", "", true),
+        ("xml", "<html></html>", true),
+        ("toml", "timeout = 5", false),
+    ] {
         sandbox.write("config", text);
         let warnings = sandbox
-            .load("--config $DIR/config --timeout 7")
+            .load(&format!(
+                "--config $DIR/config --config-format {format} --timeout 7"
+            ))
             .unwrap()
             .warnings;
         assert_eq!(
@@ -351,20 +357,17 @@ fn a_file_without_settings_causes_a_warning() {
 #[test]
 fn a_syntax_error_does_not_quote_the_file() {
     let sandbox = Sandbox::new("quote");
-    for (name, text) in [
-        ("password", "s3cret"),
-        ("c.toml", "requirepass = s3cret"),
-        ("c.yaml", "requirepass: [s3cret}"),
+    for (name, text, line) in [
+        ("password", "s3cret", "password:1"),
+        ("c.toml", "requirepass = s3cret", "line 1"),
+        ("c.yaml", "requirepass: [s3cret}", "line 1"),
     ] {
         sandbox.write(name, text);
         let error = sandbox
             .load(&format!("--config $DIR/{name}"))
             .err()
             .unwrap();
-        assert!(
-            error.contains("line 1") && !error.contains("s3cret"),
-            "{error}"
-        );
+        assert!(error.contains(line) && !error.contains("s3cret"), "{error}");
     }
 }
 
@@ -425,17 +428,74 @@ fn files_are_read_as_editors_save_them() {
             .newest(),
         Some(7)
     );
-    fs::write(sandbox.0.join("wide"), b"\xff\xfea\0").unwrap();
-    for flag in ["--config", "--requirepass-file", "--encryption-key-file"] {
-        assert!(
-            sandbox
-                .load(&format!("{flag} $DIR/wide"))
-                .err()
-                .unwrap()
-                .contains("UTF-16"),
-            "{flag}"
-        );
+}
+
+#[test]
+fn utf16_files_give_the_same_settings() {
+    let sandbox = Sandbox::new("utf16");
+    let key = format!("7 {}", "ab".repeat(32));
+    for (name, text) in [
+        ("c.toml", "timeout = 5"),
+        ("password", "sé"),
+        ("keys", &key),
+    ] {
+        let text = format!("\u{feff}{text}\r\n");
+        let bytes = Vec::from_iter(text.encode_utf16().flat_map(u16::to_le_bytes));
+        fs::write(sandbox.0.join(name), bytes).unwrap();
     }
+    let flags = "--dir $DIR --requirepass-file $DIR/password --encryption-key-file $DIR/keys";
+    let settings = sandbox
+        .load(&format!("$DIR/c.toml {flags}"))
+        .unwrap()
+        .config
+        .settings;
+    assert_eq!(settings.idle_timeout_s, 5);
+    assert_eq!(password(&settings), "sé".as_bytes());
+    assert_eq!(settings.keys.newest(), Some(7));
+}
+
+#[test]
+fn the_format_comes_from_the_flag_or_the_extension() {
+    let sandbox = Sandbox::new("format");
+    let timeout = |line| Ok(sandbox.load(line)?.config.settings.idle_timeout_s);
+    sandbox.write("redis.conf.7", "timeout 5");
+    assert_eq!(timeout("$DIR/redis.conf.7"), Ok(5));
+    for text in [
+        "timeout = 6",
+        "timeout=6",
+        "bind = '127.0.0.1'",
+        "<corewheel>",
+    ] {
+        sandbox.write("c.conf", text);
+        let error: String = timeout("$DIR/c.conf").unwrap_err();
+        assert!(error.contains("--config-format"), "{text}: {error}");
+    }
+    sandbox.write("c.conf", "timeout = 6");
+    let loaded = sandbox.load("$DIR/c.conf --config-format toml").unwrap();
+    let mut settings = loaded.config.settings;
+    settings.set("timeout", "7").unwrap();
+    settings.rewrite(&sandbox.0.join("c.conf")).unwrap();
+    assert_eq!(timeout("$DIR/c.conf --config-format toml"), Ok(7));
+}
+
+#[test]
+fn an_asynchronous_group_limits_its_lag_by_maxmemory_unless_told_otherwise() {
+    let sandbox = Sandbox::new("lag");
+    let lag_mib = |flags: &str| {
+        let member = "--dir $DIR --port 7000 --peer-listen 127.0.0.1:7379 --replication async";
+        let mut settings = sandbox
+            .load(&format!("{member} {flags}"))
+            .unwrap()
+            .config
+            .settings;
+        settings.memory_bytes_max = 1 << 30;
+        settings
+            .stream_settings(base::slot_map::SlotMap::new(1))
+            .lag_bytes_max
+            >> 20
+    };
+    assert_eq!(lag_mib(""), 128);
+    assert_eq!(lag_mib("--peer-catch-up-bytes 256mb"), 256);
 }
 
 proptest! {
@@ -507,7 +567,7 @@ fn sizes_take_fractions_and_percentages() {
     }
     let disk_bytes = netio::disk_space(&sandbox.0).unwrap().total_bytes;
     let spilling = settings("--threads 1 --dir $DIR/new --disk-limit 50%").unwrap();
-    assert_eq!(spilling.extended().disk_limit_bytes(), disk_bytes / 2);
+    assert_eq!(spilling.disk_limit_bytes(), disk_bytes / 2);
     for (line, advice) in [
         ("--maxmemory 1,5gb", "such as 100mb, 1.5gb or 512Mi"),
         ("--maxmemory 0%", "above 0% and at most 100%"),

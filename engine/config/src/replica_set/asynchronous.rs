@@ -1,8 +1,9 @@
 //! The settings of an asynchronous group, and those that it cannot honor.
 
-use super::{conflict, invalid};
+use super::{ReplicationMode, conflict, invalid};
 use crate::ConfigError;
 use crate::durability::Level;
+use crate::gateway_socket::GatewayPort;
 use crate::settings::Settings;
 use base::slot_map::SlotMap;
 use replication::{ASYNC_MODE, MODE_KEY, NodeInfo, StreamSettings, WITNESS_KEY};
@@ -12,31 +13,23 @@ use replication::{ASYNC_MODE, MODE_KEY, NodeInfo, StreamSettings, WITNESS_KEY};
 const LAG_DIVISOR: u64 = 8;
 const LAG_BYTES_MIN: u64 = 64 << 20;
 
-/// The options that serve or retain a majority's log, with their names for an error.
-const NEED_SYNC: [(&str, &str); 4] = [
-    ("sql-port", "SQL"),
-    ("etcd-port", "the etcd API"),
-    ("rcp-port", "the state machine protocol"),
-    ("archive", "the log archive"),
-];
-
 impl Settings {
     /// Whether this server is a member of a group with `--replication async`.
     pub fn is_async_group(&self) -> bool {
-        self.peer_option("replication") == ASYNC_MODE
+        self.peers.mode == ReplicationMode::Async
     }
 
     pub fn is_witness(&self) -> bool {
-        self.peer_option("witness") == "yes"
+        self.peers.is_witness
     }
 
     pub fn stream_settings(&self, placement: SlotMap) -> StreamSettings {
-        let mut lag_bytes_max = self.peer_number("peer-catch-up-bytes");
-        if !self.fixed.contains_key("peer-catch-up-bytes") && self.memory_bytes_max > 0 {
+        let mut lag_bytes_max = self.peers.catch_up_bytes.or_default();
+        if self.peers.catch_up_bytes.0.is_none() && self.memory_bytes_max > 0 {
             let share_bytes = self.memory_bytes_max / LAG_DIVISOR;
             lag_bytes_max = lag_bytes_max.min(share_bytes.max(LAG_BYTES_MIN));
         }
-        let backlog_bytes = self.peer_number("peer-backlog-bytes").min(lag_bytes_max);
+        let backlog_bytes = self.peers.backlog_bytes.min(lag_bytes_max);
         let cores = placement.cores();
         StreamSettings {
             partitions: cores.map(|core| placement.partitions_of(core)).collect(),
@@ -74,19 +67,35 @@ pub(super) fn configure(settings: &Settings, node: &mut NodeInfo) -> Result<(), 
             "{what} is not available with --replication async, where a failover can lose writes"
         ))
     };
-    for (option, feature) in NEED_SYNC {
-        let value = settings.fixed.get(option).map_or("", String::as_str);
-        if !["", "off"].contains(&value) {
-            return Err(unavailable(&format!("{feature} (--{option})")));
-        }
+    // These serve or retain a majority's log.
+    let startup = &settings.startup;
+    let is_open = |port: Option<GatewayPort>| port.and_then(GatewayPort::number).is_some();
+    let need_sync = [
+        (is_open(startup.sql_port), "SQL (--sql-port)"),
+        (is_open(startup.etcd_port), "the etcd API (--etcd-port)"),
+        (
+            is_open(startup.rcp_port),
+            "the state machine protocol (--rcp-port)",
+        ),
+        (
+            startup
+                .archive
+                .store
+                .as_ref()
+                .is_some_and(|store| !store.is_empty()),
+            "the log archive (--archive)",
+        ),
+    ];
+    if let Some((_, feature)) = need_sync.iter().find(|(is_used, _)| *is_used) {
+        return Err(unavailable(feature));
     }
     if settings.uses_read_index() {
         return Err(unavailable("--read-mode read-index"));
     }
-    if settings.peer_number("follower-staleness-ms") > 0 {
+    if !settings.peers.follower_staleness.is_zero() {
         return Err(unavailable("--follower-staleness-ms"));
     }
-    if settings.peer_number("peer-catch-up-bytes") < 1 << 20 {
+    if settings.peers.catch_up_bytes.or_default() < 1 << 20 {
         return Err(invalid(
             "peer-catch-up-bytes",
             "an asynchronous group needs at least 1mb",

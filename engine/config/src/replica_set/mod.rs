@@ -5,11 +5,13 @@ pub mod group_name;
 pub(super) mod options;
 mod region;
 mod secrets;
+mod settings;
 mod tls;
 pub mod topology;
 
 use super::settings::{Settings, addresses};
 use super::{ConfigError, SettingError, text_file};
+use crate::gateway_socket::GatewayPort;
 use crate::replica_set::group_name::{DEFAULT_NAME, check_name};
 use crate::replica_set::topology::{Address, CORES_KEY, PORT_KEY};
 use options::OPTIONS;
@@ -17,12 +19,12 @@ use replication::{
     Detector, Discovery, NodeInfo, PeerSecrets, PeerSource, Supervision, Timeouts, socket_path,
 };
 use secrets::SecretFiles;
+pub use settings::{CatchUpBytes, DetectorKind, PeerSettings, ReadMode, ReplicationMode};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::num::NonZeroU64;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 use tls::PeerCertificates;
 
 /// At a lower rate, a receiver could time out between two chunks.
@@ -46,7 +48,7 @@ impl ReplicaSetConfig {
         if !settings.is_replica_set() {
             return match OPTIONS
                 .iter()
-                .find(|option| settings.peer_option(option.name) != option.default)
+                .find(|option| option.get(&settings.peers) != option.default_value())
             {
                 Some(option) => Err(conflict(format!(
                     "--{} requires --peer-listen",
@@ -55,7 +57,7 @@ impl ReplicaSetConfig {
                 None => Ok(None),
             };
         }
-        let listen = match settings.peer_option("peer-listen") {
+        let listen = match settings.peers.listen.as_str() {
             text if socket_path(text).is_some() => Some(SocketAddr::from(([127, 0, 0, 1], 0))),
             text => text
                 .parse::<SocketAddr>()
@@ -89,25 +91,24 @@ impl ReplicaSetConfig {
                 listen.port()
             )));
         }
-        let ms = |name| Duration::from_millis(settings.peer_number(name));
         let mut raft = replication::Config::new(dir, settings.cpus.len() as u16, String::new());
-        raft.cluster_name = settings.peer_option("replica-set-name").to_owned();
+        raft.cluster_name = settings.peers.replica_set_name.clone();
         raft.node = node_info(settings, listen)?;
         region::configure(settings, &mut raft.node)?;
         asynchronous::configure(settings, &mut raft.node)?;
         raft.discovery = discovery(settings)?;
         raft.timeouts = Timeouts {
-            heartbeat: ms("peer-heartbeat-ms"),
-            election: ms("peer-election-ms"),
-            suspect: ms("peer-suspect-ms"),
-            dead: ms("peer-dead-ms"),
+            heartbeat: settings.peers.heartbeat_interval,
+            election: settings.peers.election_timeout,
+            suspect: settings.peers.suspect_timeout,
+            dead: settings.peers.dead_timeout,
         };
-        raft.limits.catch_up_bytes = settings.peer_number("peer-catch-up-bytes");
+        raft.limits.catch_up_bytes = settings.peers.catch_up_bytes.or_default();
         raft.limits.segment_bytes = raft.limits.segment_bytes.min(settings.log_segment_bytes);
         if let Some(gateway) = settings.door.clone() {
             raft.accept_tunnel = Some(Arc::new(move || gateway.accept_tunnel()));
         }
-        if (1..SYNC_RATE_MIN).contains(&settings.peer_number("peer-sync-rate")) {
+        if (1..SYNC_RATE_MIN).contains(&settings.peers.sync_bytes_per_s) {
             return Err(invalid("peer-sync-rate", "expected at least 1mb, or 0"));
         }
         load_credentials(settings, &mut raft)?;
@@ -125,33 +126,32 @@ impl ReplicaSetConfig {
 impl Settings {
     /// Whether this server is a node of a replica set.
     pub fn is_replica_set(&self) -> bool {
-        !self.peer_option("peer-listen").is_empty()
+        !self.peers.listen.is_empty()
     }
 
     /// Whether a follower serves reads to clients that have not sent `READONLY`.
     pub fn follower_reads(&self) -> bool {
-        self.peer_option("follower-reads") == "yes"
+        self.peers.follower_reads
     }
 
     /// Whether the leader confirms reads with a majority instead of its lease.
     pub fn uses_read_index(&self) -> bool {
-        self.peer_option("read-mode") == "read-index"
+        self.peers.read_mode == ReadMode::ReadIndex
     }
 
     pub fn supervision(&self) -> Supervision {
-        let ms = |name| Duration::from_millis(self.peer_number(name));
-        let mut supervision = Supervision::new(ms("peer-stall-ms"), ms("peer-clock-skew-ms"));
-        supervision.detector = match self.peer_option("peer-detector") {
-            "phi-accrual" => Detector::PhiAccrual(self.peer_number("peer-phi-threshold") as f64),
-            "quorum" => Detector::Quorum,
-            _ => Detector::Timeout,
+        let mut supervision = Supervision::new(self.peers.stall_timeout, self.peers.clock_skew_max);
+        supervision.detector = match self.peers.detector {
+            DetectorKind::Timeout => Detector::Timeout,
+            DetectorKind::PhiAccrual => Detector::PhiAccrual(self.peers.phi_threshold.into()),
+            DetectorKind::Quorum => Detector::Quorum,
         };
         supervision
     }
 
     /// `peer-sync-rate`, in bytes per second.
     pub fn sync_rate(&self) -> Option<NonZeroU64> {
-        NonZeroU64::new(self.peer_number("peer-sync-rate"))
+        NonZeroU64::new(self.peers.sync_bytes_per_s)
     }
 
     /// The secrets as their files change. `secret` is the one that [`ReplicaSetConfig`] has read.
@@ -159,51 +159,28 @@ impl Settings {
     /// # Errors
     /// If the secondary file exists and is invalid.
     pub fn peer_secrets(&self, secret: &[u8]) -> Result<Arc<dyn PeerSecrets>, ConfigError> {
-        let primary = self.peer_option("peer-secret-file").into();
-        let secondary = self.peer_path("peer-secondary-secret-file");
+        let primary = self.peers.secret_file.clone().unwrap_or_default();
+        let secondary = self.peers.secondary_secret_file.clone();
         Ok(Arc::new(SecretFiles::open(primary, secret, secondary)?))
     }
 
     /// Whether this node asks an existing cluster for a place in a named group.
     pub fn joins_cluster(&self) -> bool {
-        !self.peer_option("join").is_empty() && !self.peer_option("group").is_empty()
+        !self.peers.join.is_empty() && !self.peers.group.is_empty()
     }
 
     pub fn group_name(&self) -> &str {
-        Some(self.peer_option("group"))
+        Some(self.peers.group.as_str())
             .filter(|name| !name.is_empty())
             .unwrap_or(DEFAULT_NAME)
     }
+}
 
-    fn peer_option(&self, name: &str) -> &str {
-        self.fixed.get(name).map_or_else(
-            || {
-                options::find(name)
-                    .expect("the option is in the table")
-                    .default
-            },
-            String::as_str,
-        )
-    }
-
-    fn peer_number(&self, name: &str) -> u64 {
-        self.peer_option(name)
-            .parse()
-            .expect("validated when it was set")
-    }
-
-    fn peer_path(&self, name: &str) -> Option<PathBuf> {
-        Some(self.peer_option(name))
-            .filter(|path| !path.is_empty())
-            .map(PathBuf::from)
-    }
-
-    fn peer_list(&self, name: &str) -> impl Iterator<Item = &str> {
-        self.peer_option(name)
-            .split(',')
-            .map(str::trim)
-            .filter(|item| !item.is_empty())
-    }
+/// The items of a comma-separated list.
+fn items(list: &str) -> impl Iterator<Item = &str> {
+    list.split(',')
+        .map(str::trim)
+        .filter(|item| !item.is_empty())
 }
 
 /// Valid combinations that are probably mistakes.
@@ -238,9 +215,8 @@ pub(super) fn cluster_port_offset(port: u16, cores: u16) -> u16 {
 }
 
 fn node_info(settings: &Settings, listen: SocketAddr) -> Result<NodeInfo, ConfigError> {
-    let socket =
-        Some(settings.peer_option("peer-listen")).filter(|text| socket_path(text).is_some());
-    let peer = match settings.peer_option("peer-advertise") {
+    let socket = Some(settings.peers.listen.as_str()).filter(|text| socket_path(text).is_some());
+    let peer = match settings.peers.peer_address.as_str() {
         text if socket.is_some() && !text.is_empty() => {
             return Err(conflict(
                 "--peer-advertise cannot be combined with a Unix socket",
@@ -257,7 +233,7 @@ fn node_info(settings: &Settings, listen: SocketAddr) -> Result<NodeInfo, Config
         },
         text => address("peer-advertise", text)?,
     };
-    let client = match settings.peer_option("advertise") {
+    let client = match settings.peers.client_address.as_str() {
         "" => Address {
             host: peer.host.clone(),
             port: settings.port_base(),
@@ -274,14 +250,8 @@ fn node_info(settings: &Settings, listen: SocketAddr) -> Result<NodeInfo, Config
             .to_string(),
         )?,
     };
-    let port_of = |name: &str| {
-        settings
-            .fixed
-            .get(name)
-            .filter(|port| !port.is_empty())
-            .map(|port| port.parse::<u16>().unwrap_or(0))
-    };
-    let http = port_of("http-port")
+    let port_of = |port: Option<GatewayPort>| port.map(|port| port.number().unwrap_or(0));
+    let http = port_of(settings.startup.http_port)
         .or(settings
             .port_base()
             .checked_add(super::args::HTTP_PORT_ABOVE))
@@ -291,7 +261,7 @@ fn node_info(settings: &Settings, listen: SocketAddr) -> Result<NodeInfo, Config
     for (name, port) in [
         ("cluster", settings.cluster_port_first),
         ("tls", tls),
-        ("etcd", port_of("etcd-port")),
+        ("etcd", port_of(settings.startup.etcd_port)),
     ] {
         metadata.extend(
             port.filter(|port| *port != 0)
@@ -306,8 +276,8 @@ fn node_info(settings: &Settings, listen: SocketAddr) -> Result<NodeInfo, Config
             .unwrap_or_default(),
         tags: tags(settings)?,
         metadata,
-        priority: settings.peer_number("leader-priority") as u32,
-        permanent_learner: settings.peer_option("learner") == "yes",
+        priority: settings.peers.leader_priority,
+        permanent_learner: settings.peers.is_learner,
     })
 }
 
@@ -319,7 +289,7 @@ fn tags(settings: &Settings) -> Result<BTreeMap<String, String>, ConfigError> {
                 .all(|byte| byte.is_ascii_alphanumeric() || b"-_./".contains(&byte))
     };
     let mut tags = BTreeMap::new();
-    for tag in settings.peer_list("node-tags") {
+    for tag in items(&settings.peers.tags) {
         let Some((name, value)) = tag
             .split_once('=')
             .filter(|(name, value)| is_name(name) && !value.contains(char::is_control))
@@ -340,12 +310,16 @@ fn tags(settings: &Settings) -> Result<BTreeMap<String, String>, ConfigError> {
 }
 
 fn discovery(settings: &Settings) -> Result<Discovery, ConfigError> {
-    let join_only = !settings.peer_option("join").is_empty();
-    if join_only && !settings.peer_option("peers").is_empty() {
+    let join_only = !settings.peers.join.is_empty();
+    if join_only && !settings.peers.founders.is_empty() {
         return Err(conflict("--peers cannot be combined with --join"));
     }
-    let name = if join_only { "join" } else { "peers" };
-    let expected_nodes = settings.peer_number("peers-expected") as usize;
+    let (name, list) = if join_only {
+        ("join", &settings.peers.join)
+    } else {
+        ("peers", &settings.peers.founders)
+    };
+    let expected_nodes = settings.peers.expected_nodes;
     let source = |text: &str| match text.split_once(':') {
         Some(("file", path)) => {
             replication::parse_peers(&text_file::read(Path::new(path))?)
@@ -369,11 +343,8 @@ fn discovery(settings: &Settings) -> Result<Discovery, ConfigError> {
             .map(|()| PeerSource::Address(text.to_owned())),
         _ => Ok(PeerSource::Address(address(name, text)?.to_string())),
     };
-    let sources = settings
-        .peer_list(name)
-        .map(source)
-        .collect::<Result<Vec<_>, _>>()?;
-    if sources.is_empty() && !settings.peer_option(name).is_empty() {
+    let sources = items(list).map(source).collect::<Result<Vec<_>, _>>()?;
+    if sources.is_empty() && !list.is_empty() {
         return Err(invalid(name, "the list has no address"));
     }
     check_name(settings.group_name()).map_err(|why| invalid("group", why))?;
@@ -391,20 +362,20 @@ fn load_credentials(
     settings: &Settings,
     raft: &mut replication::Config,
 ) -> Result<(), ConfigError> {
-    let path = |name| settings.peer_path(name);
-    if let Some(path) = path("peer-secret-file") {
-        raft.secret = Some(crate::password_file::read(&path)?.bytes().to_vec());
-    } else if path("peer-secondary-secret-file").is_some() {
+    let peers = &settings.peers;
+    if let Some(path) = &peers.secret_file {
+        raft.secret = Some(crate::password_file::read(path)?.bytes().to_vec());
+    } else if peers.secondary_secret_file.is_some() {
         return Err(conflict(
             "--peer-secondary-secret-file requires --peer-secret-file",
         ));
     }
     match [
-        "peer-tls-cert-file",
-        "peer-tls-key-file",
-        "peer-tls-ca-cert-file",
+        &peers.tls_cert_file,
+        &peers.tls_key_file,
+        &peers.tls_ca_cert_file,
     ]
-    .map(path)
+    .map(Clone::clone)
     {
         [None, None, None] => {}
         [Some(cert), Some(key), Some(ca)] => {

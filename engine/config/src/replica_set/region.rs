@@ -1,6 +1,6 @@
 //! Turns the options for regions into what a node advertises.
 
-use super::{conflict, invalid};
+use super::{conflict, invalid, items};
 use crate::ConfigError;
 use crate::settings::Settings;
 use replication::{MEMBERS_MAX, NodeInfo, REGION_TAG, STALENESS_KEY, check_region};
@@ -8,10 +8,10 @@ use replication::{MEMBERS_MAX, NodeInfo, REGION_TAG, STALENESS_KEY, check_region
 /// The priority that a region has over the next in `leader-region`. Leaders of older releases honor
 /// it too.
 const PRIORITY_STEP: u32 = 1_000_000;
-const STALENESS_MS_MIN: u64 = 50;
+const STALENESS_MS_MIN: u128 = 50;
 
 pub(super) fn configure(settings: &Settings, node: &mut NodeInfo) -> Result<(), ConfigError> {
-    let region = settings.peer_option("region");
+    let region = settings.peers.region.as_str();
     if !region.is_empty() {
         check_region(region).map_err(|why| invalid("region", why))?;
         if node
@@ -22,7 +22,7 @@ pub(super) fn configure(settings: &Settings, node: &mut NodeInfo) -> Result<(), 
             return Err(conflict("--region differs from the region in --node-tags"));
         }
     }
-    match settings.peer_number("follower-staleness-ms") {
+    match settings.peers.follower_staleness.as_millis() {
         0 => {}
         1..STALENESS_MS_MIN => {
             return Err(invalid(
@@ -37,7 +37,7 @@ pub(super) fn configure(settings: &Settings, node: &mut NodeInfo) -> Result<(), 
         }
     }
     node.priority += region_priority(
-        &settings.peer_list("leader-region").collect::<Vec<_>>(),
+        &items(&settings.peers.leader_regions).collect::<Vec<_>>(),
         node,
     )?;
     Ok(())

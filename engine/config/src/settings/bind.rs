@@ -64,7 +64,7 @@ impl Settings {
         if port != 0 && self.tls.port == Some(port) {
             return Err("Unable to listen on this port: it is the TLS port, see tls-port".into());
         }
-        if port != 0 && self.extended().memcached.port == port {
+        if port != 0 && self.memcached.port == port {
             return Err("Unable to listen on this port: it is memcached-port".into());
         }
         let found = if port == 0 {

@@ -36,7 +36,7 @@ impl Settings {
     /// has.
     pub fn rewrite(&self, path: &Path) -> Result<(), String> {
         let before = text_file::read(path).map_err(|error| error.to_string())?;
-        let after = match Format::detect(path, &before) {
+        let after = match Format::of(path, self.startup.config_format) {
             Format::Toml => self.rewritten(&before)?,
             Format::Redis => redis_conf::rewrite::rewritten(self, path, &before)
                 .map_err(|error| error.to_string())?,
@@ -49,8 +49,8 @@ impl Settings {
 
     /// Fails if a restart would lose the current `masterauth`.
     pub(crate) fn check_masterauth_is_stored(&self) -> Result<(), String> {
-        if !self.is_stored(
-            "masterauth",
+        if !is_stored(
+            self.startup.masterauth_file.as_deref(),
             self.origin_password.as_ref(),
             self.said_passwords.origin.as_ref(),
         ) {
@@ -176,26 +176,20 @@ impl Settings {
             }
         };
         has_its_password
-            && self.is_stored(
-                "requirepass",
+            && is_stored(
+                self.startup.requirepass_file.as_deref(),
                 self.password.as_ref(),
                 self.said_passwords.own.as_ref(),
             )
             && without_passwords(user) == without_passwords(Users::new(self).default_user())
     }
+}
 
-    /// Whether a restart would use this password, from the startup configuration or the current
-    /// contents of its password file.
-    fn is_stored(&self, name: &str, password: Option<&Secret>, at_start: Option<&Secret>) -> bool {
-        let in_file = || {
-            let path = self
-                .fixed
-                .get(format!("{name}-file").as_str())
-                .filter(|path| !path.is_empty())?;
-            crate::password_file::read(Path::new(path)).ok()
-        };
-        password == at_start || (password.is_some() && password == in_file().as_ref())
-    }
+/// Whether a restart would use this password, from the startup configuration or the current
+/// contents of its password file.
+fn is_stored(file: Option<&Path>, password: Option<&Secret>, at_start: Option<&Secret>) -> bool {
+    let in_file = || crate::password_file::read(file?).ok();
+    password == at_start || (password.is_some() && password == in_file().as_ref())
 }
 
 /// Replaces a file atomically and preserves its permissions.

@@ -1,8 +1,7 @@
 //! Redis parameters that `CONFIG` accepts but the workers do not use, and legacy aliases.
 //!
 //! Defaults describe this server's actual behavior. Values are validated as in Redis and stored.
-//! Where accepting a value would be misleading, only the actual one is accepted. The binary reads
-//! `daemonize`, `logfile` and `pidfile` from here at startup.
+//! Where accepting a value would be misleading, only the actual one is accepted.
 
 use super::Kind;
 use super::kind::{I32_MAX, UNBOUNDED};
@@ -80,7 +79,6 @@ pub(crate) const INERT: &[Inert] = &[
     Inert("cluster-require-full-coverage", "yes", Some(Switch)),
     Inert("crash-log-enabled", "no", Some(Word(&["no"]))),
     Inert("crash-memcheck-enabled", "no", Some(Word(&["no"]))),
-    Inert("daemonize", "no", None),
     Inert("dbfilename", "", None),
     Inert("dynamic-hz", "yes", Some(Switch)),
     Inert("enable-module-command", "no", None),
@@ -94,11 +92,9 @@ pub(crate) const INERT: &[Inert] = &[
     Inert("lazyfree-lazy-user-del", "no", Some(Switch)),
     Inert("lazyfree-lazy-user-flush", "no", Some(Switch)),
     Inert("list-compress-depth", "0", Some(Count(0, I32_MAX, ""))),
-    Inert("logfile", "", None),
     Inert("maxmemory-eviction-tenacity", "10", Some(Count(0, 100, ""))),
     Inert("no-appendfsync-on-rewrite", "no", Some(Switch)),
     Inert("oom-score-adj", "no", Some(Word(&["no"]))),
-    Inert("pidfile", "", None),
     Inert("rdb-del-sync-files", "no", Some(Switch)),
     Inert("rdb-save-incremental-fsync", "yes", Some(Switch)),
     Inert("rdbchecksum", "yes", None),

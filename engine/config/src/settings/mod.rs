@@ -7,7 +7,6 @@
 mod accessors;
 mod bind;
 mod defrag;
-pub mod extended;
 mod file;
 mod inert;
 mod kind;
@@ -15,18 +14,24 @@ mod latest;
 mod persistence;
 mod size;
 mod table;
+mod values;
 
 use super::SettingError;
+use crate::args::StartupOptions;
 use crate::compression::Compression;
 use crate::durability::{DurabilityPolicy, Level};
 use crate::gateway_socket::GatewaySocket;
 use crate::keyring::Keyring;
+use crate::memcached::MemcachedSettings;
 use crate::namespaces::Namespaces;
+use crate::read_through::ReadThroughPrefixes;
+use crate::redis_conf::directives::without_effect;
+use crate::replica_set::PeerSettings;
 use crate::tls::TlsSettings;
+use crate::value_compression::ValueCompression;
 pub use auth::Secret;
 use auth::audit::key_filter::KeyFilter;
 use auth::{Defaults, JwtSettings, LoginLimits, NamespaceNames, UserSettings, Users};
-use base::text_file::strip_bom;
 pub use bind::{addresses, bind_word, bind_words};
 pub use defrag::DefragSettings;
 pub use file::ConfiguredPasswords;
@@ -38,17 +43,20 @@ pub use latest::LatestSettings;
 use netio::Listen;
 use shards::events::Classes;
 use shards::evict::Eviction;
-use shards::{Db, PackLimits};
+use shards::{Db, IdmpWindow, PackLimits};
 pub use size::parse_bytes;
 use std::collections::BTreeMap;
+use std::fmt;
 use std::io::Read;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::sync::Arc;
-use std::{fmt, fs};
 pub use table::SETTINGS;
 use telemetry::logging::LogConfig;
+pub use values::{
+    ClientClass, ClientShare, KeyspaceScope, LoadRedisData, Origin, OutputLimit, SizeLog,
+};
 use zeroize::Zeroizing;
 
 /// The values of all settings.
@@ -220,121 +228,74 @@ pub struct Settings {
     pub pack_limits: PackLimits,
     /// Passwords from the startup configuration.
     pub said_passwords: ConfiguredPasswords,
-    /// Startup-only options by flag name, for `CONFIG GET`; empty if unset.
-    pub fixed: BTreeMap<&'static str, String>,
+    /// `replica-announce-ip`; empty for the address that the primary sees.
+    pub announced_host: String,
+    /// `replica-announce-port`; 0 for the listening port.
+    pub announced_port: u16,
+    /// `replica-announced`.
+    pub is_announced: bool,
+    /// `availability-zone`.
+    pub availability_zone: String,
+    /// `connection-migration`.
+    pub migrates_connections: bool,
+    /// `disk-limit`. `None` if it was not configured: the data directory's value then applies,
+    /// whereas a configured 0 turns spilling off. Fixed at start.
+    pub disk_limit: Option<u64>,
+    /// `cache`. Fixed at start.
+    pub is_cache: bool,
+    /// `disk-spill-all`. Fixed at start.
+    pub spills_all: bool,
+    /// The largest share of a limit that history may take.
+    pub history_percent_max: u8,
+    /// Connections per gateway port. Fixed at start.
+    pub http_connections_max: u32,
+    /// Which nodes publish a keyspace notification.
+    pub keyspace_scope: KeyspaceScope,
+    /// What to do with Redis files in an empty data directory. Fixed at start.
+    pub load_redis_data: LoadRedisData,
+    /// The `memcached-*` settings.
+    pub memcached: MemcachedSettings,
+    /// The `commandlog-*` settings for large requests.
+    pub large_requests: SizeLog,
+    /// The `commandlog-*` settings for large replies.
+    pub large_replies: SizeLog,
+    /// `stream-idmp-duration` and `stream-idmp-maxsize`.
+    pub idmp_window: IdmpWindow,
+    /// `tcp-backlog`. Fixed at start.
+    pub tcp_backlog: u32,
+    /// Seconds between OTLP metric exports; 0 disables them. Fixed at start.
+    pub otlp_metrics_every_s: u32,
+    /// `read-through-prefixes`.
+    pub read_through_prefixes: ReadThroughPrefixes,
+    /// Seconds between a sharded cluster's restore points; 0 disables them.
+    pub restore_point_every_s: u32,
+    /// The locale of new SQL databases; empty for the default. Fixed at start.
+    pub sql_locale: String,
+    /// The memory limit of the SQL process; 0 for automatic. Fixed at start.
+    pub sql_memory_mib: u32,
+    /// The requested number of workers; 0 for automatic. Fixed at start.
+    pub threads: u16,
+    /// `value-compression`. `None` if it was not configured: it is then off, unless the data that
+    /// is loaded would not fit otherwise.
+    pub value_compression: Option<ValueCompression>,
+    /// Whether to run in the background. Fixed at start.
+    pub daemonize: bool,
+    /// The file that replaces standard error; empty for none. Fixed at start.
+    pub logfile: String,
+    /// The file for the process ID; empty for none. Fixed at start.
+    pub pidfile: String,
+    /// The replica set options. Fixed at start.
+    pub peers: PeerSettings,
+    /// The other options that only startup uses.
+    pub startup: StartupOptions,
     /// Values of Redis parameters that the workers do not use.
     pub inert: Vec<(&'static str, String)>,
 }
 
-/// Address of a primary.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Origin {
-    /// Its name or address.
-    pub host: String,
-    /// Its port.
-    pub port: u16,
-}
-
-impl Origin {
-    /// The previous process in a hot restart. It has no address, because the connection is
-    /// inherited.
-    pub fn before() -> Origin {
-        Origin {
-            host: String::new(),
-            port: 0,
-        }
-    }
-
-    pub fn is_before(&self) -> bool {
-        self.host.is_empty()
-    }
-}
-
-impl fmt::Display for Origin {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.is_before() {
-            return f.write_str("the previous process");
-        }
-        write!(f, "{} {}", self.host, self.port)
-    }
-}
-
-impl std::str::FromStr for Origin {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Origin, String> {
-        let words: Vec<&str> = text.split_ascii_whitespace().collect();
-        let [host, port] = words[..] else {
-            return Err("expected a host and a port, separated by a space".into());
-        };
-        let port = port.parse().map_err(|_| "Invalid master port".to_owned())?;
-        Ok(Origin {
-            host: host.to_owned(),
-            port,
-        })
-    }
-}
-
-/// The value of `maxmemory-clients`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ClientShare {
-    /// Zero for no limit.
-    Bytes(u64),
-    /// A percentage of `maxmemory`.
-    Percent(u8),
-}
-
-impl fmt::Display for ClientShare {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            ClientShare::Bytes(bytes) => write!(f, "{bytes}"),
-            ClientShare::Percent(percent) => write!(f, "{percent}%"),
-        }
-    }
-}
-
-impl FromStr for ClientShare {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<ClientShare, String> {
-        match text.strip_suffix('%').map(str::parse) {
-            None => parse_bytes(text).map(ClientShare::Bytes),
-            Some(Ok(percent @ 0..=100)) => Ok(ClientShare::Percent(percent)),
-            Some(Ok(_)) => Err("percentage argument must be less or equal to 100".to_owned()),
-            Some(Err(_)) => Err("argument must be a memory or percent value".to_owned()),
-        }
-    }
-}
-
-/// Client class for output buffer limits.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ClientClass {
-    /// Ordinary clients. By default they have no limit: one that does not read is paused, see
-    /// `stuck-client-timeout`.
-    Normal,
-    /// Replicas, and clients in `MONITOR`.
-    Replica,
-    /// Subscribers.
-    Pubsub,
-}
-
-impl ClientClass {
-    const NAMES: [&'static str; 3] = ["normal", "slave", "pubsub"];
-}
-
-/// Output buffer limits of a client class.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct OutputLimit {
-    /// The client is closed immediately above this size; 0 for no limit.
-    pub hard_bytes: usize,
-    /// The client is closed if it stays above this size for `soft_s`.
-    pub soft_bytes: usize,
-    /// Seconds that a client may exceed the soft limit.
-    pub soft_s: u32,
-}
-
 const MIB: usize = 1024 * 1024;
 
+/// The smallest `disk-limit`, for each core.
+pub const DISK_LIMIT_PER_CORE_MIN: u64 = 8 << 20;
 /// Minimum WAL segment size, intended for tests. It holds several ordinary frames.
 pub const LOG_SEGMENT_BYTES_MIN: u64 = 64 * 1024;
 /// Maximum WAL segment size.
@@ -442,7 +403,35 @@ impl Default for Settings {
             tracked_keys_max: 1_000_000,
             pack_limits: PackLimits::default(),
             said_passwords: ConfiguredPasswords::default(),
-            fixed: BTreeMap::new(),
+            announced_host: String::new(),
+            announced_port: 0,
+            is_announced: true,
+            availability_zone: String::new(),
+            migrates_connections: true,
+            disk_limit: None,
+            is_cache: false,
+            spills_all: false,
+            history_percent_max: 25,
+            http_connections_max: 1024,
+            keyspace_scope: KeyspaceScope::Core,
+            load_redis_data: LoadRedisData::Yes,
+            memcached: MemcachedSettings::default(),
+            large_requests: SizeLog::default(),
+            large_replies: SizeLog::default(),
+            idmp_window: IdmpWindow::default(),
+            tcp_backlog: 4096,
+            otlp_metrics_every_s: 0,
+            read_through_prefixes: ReadThroughPrefixes::default(),
+            restore_point_every_s: 60,
+            sql_locale: String::new(),
+            sql_memory_mib: 0,
+            threads: 0,
+            value_compression: None,
+            daemonize: false,
+            logfile: String::new(),
+            pidfile: String::new(),
+            peers: PeerSettings::default(),
+            startup: StartupOptions::default(),
             inert: INERT
                 .iter()
                 .map(|inert| (inert.0, inert.1.to_owned()))
@@ -518,7 +507,7 @@ const KEY_FILE_BYTES_MAX: u64 = 64 * 1024;
 pub fn read_keys(path: &Path) -> Result<Keyring, String> {
     // Allocate once, so that reallocation leaves no copy of the keys.
     let mut text = Zeroizing::new(Vec::with_capacity(2 * KEY_FILE_BYTES_MAX as usize));
-    let read = fs::File::open(path)
+    let read = decoding::open(path)
         .and_then(|file| file.take(KEY_FILE_BYTES_MAX + 1).read_to_end(&mut text));
     read.map_err(|error| format!("cannot read {}: {error}", path.display()))?;
     if text.len() as u64 > KEY_FILE_BYTES_MAX {
@@ -527,9 +516,8 @@ pub fn read_keys(path: &Path) -> Result<Keyring, String> {
             path.display()
         ));
     }
-    let text = strip_bom(&text)
-        .and_then(|text| str::from_utf8(text).map_err(|_| "the file is not valid UTF-8"));
-    text.map_err(str::to_owned)
+    str::from_utf8(&text)
+        .map_err(|_| "the file is not valid UTF-8".to_owned())
         .and_then(Keyring::parse)
         .map_err(|why| format!("{}: {why}", path.display()))
 }
@@ -570,7 +558,7 @@ impl Settings {
         }
         match (
             SETTINGS.iter().find(|setting| setting.name == name),
-            self.fixed.get(name),
+            self.startup_values().get(name),
         ) {
             (Some(setting), _) if name == "maxmemory" => {
                 let bytes = size::resolve_memory_share(value).map_err(SettingError::Invalid)?;
@@ -585,59 +573,57 @@ impl Settings {
 
     /// Like [`Settings::set`], but also accepts settings that are immutable once the server runs.
     pub(crate) fn set_at_startup(&mut self, name: &str, value: &str) -> Result<(), SettingError> {
-        let inert = self.inert.iter_mut().find(|(known, _)| *known == name);
-        let result = match (name, inert) {
-            ("cache", _) => Kind::Switch
+        let result = match name {
+            "cache" => Kind::Switch
                 .check(value)
-                .map(|value| self.change_extended(|to| to.is_cache = value == "yes")),
-            ("databases", _) => table::DATABASES
+                .map(|value| self.is_cache = value == "yes"),
+            "databases" => table::DATABASES
                 .check(value)
                 .and_then(|value| put(&mut self.db_count, &value)),
-            ("disk-limit", _) => size::resolve_disk_share(value, self.dir.as_deref())
+            "disk-limit" => size::resolve_disk_share(value, self.dir.as_deref())
                 .and_then(|value| table::DISK_BYTES.check(&value))
-                .and_then(|value| self.put_extended(|to| to.disk_limit.insert(0), &value)),
-            ("disk-spill-all", _) => Kind::Switch
+                .and_then(|value| put(self.disk_limit.insert(0), &value)),
+            "disk-spill-all" => Kind::Switch
                 .check(value)
-                .map(|value| self.change_extended(|to| to.spills_all = value == "yes")),
-            ("enable-debug-command", _) => table::DEBUG_ACCESS
+                .map(|value| self.spills_all = value == "yes"),
+            "enable-debug-command" => table::DEBUG_ACCESS
                 .check(value)
                 .map(|value| self.debug_command = value),
-            ("http-max-connections", _) => table::HTTP_CONNECTIONS
+            "http-max-connections" => table::HTTP_CONNECTIONS
                 .check(value)
-                .and_then(|value| self.put_extended(|to| &mut to.http_connections_max, &value)),
-            ("load-redis-data", _) => table::REDIS_DATA_MODES
+                .and_then(|value| put(&mut self.http_connections_max, &value)),
+            "load-redis-data" => table::REDIS_DATA_MODES
                 .check(value)
-                .and_then(|value| self.put_extended(|to| &mut to.load_redis_data, &value)),
-            ("memcached-namespace", _) => {
-                self.put_extended(|to| &mut to.memcached.namespace, value)
-            }
-            ("memcached-port", _) => table::MEMCACHED_PORT
+                .and_then(|value| put(&mut self.load_redis_data, &value)),
+            "memcached-namespace" => put(&mut self.memcached.namespace, value),
+            "memcached-port" => table::MEMCACHED_PORT
                 .check(if value == "off" { "0" } else { value })
-                .and_then(|value| self.put_extended(|to| &mut to.memcached.port, &value)),
-            ("memcached-tls", _) => Kind::Switch
+                .and_then(|value| put(&mut self.memcached.port, &value)),
+            "memcached-tls" => Kind::Switch
                 .check(value)
-                .map(|value| self.change_extended(|to| to.memcached.uses_tls = value == "yes")),
-            ("memcached-user", _) => self.put_extended(|to| &mut to.memcached.user, value),
-            ("otlp-metrics-every-s", _) => table::OTLP_INTERVAL
+                .map(|value| self.memcached.uses_tls = value == "yes"),
+            "memcached-user" => put(&mut self.memcached.user, value),
+            "otlp-metrics-every-s" => table::OTLP_INTERVAL
                 .check(value)
-                .and_then(|value| self.put_extended(|to| &mut to.otlp_metrics_every_s, &value)),
-            ("sql-locale", _) => self.put_extended(|to| &mut to.sql_locale, value),
-            ("sql-memory-mb", _) => table::SQL_MEMORY
+                .and_then(|value| put(&mut self.otlp_metrics_every_s, &value)),
+            "sql-locale" => put(&mut self.sql_locale, value),
+            "sql-memory-mb" => table::SQL_MEMORY
                 .check(value)
-                .and_then(|value| self.put_extended(|to| &mut to.sql_memory_mib, &value)),
-            ("tcp-backlog", _) => table::TCP_BACKLOG
+                .and_then(|value| put(&mut self.sql_memory_mib, &value)),
+            "tcp-backlog" => table::TCP_BACKLOG
                 .check(value)
-                .and_then(|value| self.put_extended(|to| &mut to.tcp_backlog, &value)),
-            ("threads", _) => table::THREADS
+                .and_then(|value| put(&mut self.tcp_backlog, &value)),
+            "threads" => table::THREADS
                 .check(value)
                 .map_err(|why| {
                     format!("{why}; give a count, or 0 for automatic (cores lists CPUs)")
                 })
-                .and_then(|value| self.put_extended(|to| &mut to.threads, &value)),
-            ("daemonize", Some((_, stored))) => {
-                Kind::Switch.check(value).map(|value| *stored = value)
-            }
-            ("logfile" | "pidfile", Some((_, stored))) => put(stored, value),
+                .and_then(|value| put(&mut self.threads, &value)),
+            "daemonize" => Kind::Switch
+                .check(value)
+                .map(|value| self.daemonize = value == "yes"),
+            "logfile" => put(&mut self.logfile, value),
+            "pidfile" => put(&mut self.pidfile, value),
             _ => return self.set(name, value),
         };
         result.map_err(SettingError::Invalid)
@@ -766,15 +752,8 @@ impl Settings {
         SETTINGS
             .iter()
             .map(|setting| (setting.name, (setting.get)(self)))
-            .chain(
-                self.fixed
-                    .iter()
-                    .map(|(name, value)| (*name, value.clone())),
-            )
-            .chain(
-                self.inert_parameters()
-                    .map(|(name, value)| (*name, value.clone())),
-            )
+            .chain(self.startup_values())
+            .chain(self.inert.iter().cloned())
             .chain(old)
     }
 
@@ -790,6 +769,28 @@ impl Settings {
                 .find(|(known, _)| *known == name)
                 .map(|(_, value)| value.clone())
         })
+    }
+
+    /// The value of each option that only startup uses, as `CONFIG GET` shows it.
+    pub fn startup_values(&self) -> BTreeMap<&'static str, String> {
+        let mut values = self.startup.fixed();
+        values.extend(self.peers.values());
+        values
+    }
+
+    /// The Redis parameters that have been changed although they have no effect.
+    pub fn ignored_names(&self) -> Vec<&'static str> {
+        let parameters = self.inert.iter().zip(INERT);
+        parameters
+            .filter(|((_, value), inert)| !inert.is_default(value))
+            .map(|((name, _), _)| *name)
+            .filter(|name| without_effect().any(|ignored| ignored == *name))
+            .collect()
+    }
+
+    /// The limit of the spill log; 0 if nothing is spilled.
+    pub fn disk_limit_bytes(&self) -> u64 {
+        self.disk_limit.unwrap_or(0)
     }
 
     /// The memory limit for all client buffers; zero for no limit.

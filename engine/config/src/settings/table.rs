@@ -3,7 +3,6 @@
 use super::accessors::{
     field, keep, optional_path, parse_output_limits, path_of, reload_keys, shown_path, switch, yes,
 };
-use super::extended::{POLICY_NAMES, policy_name, set_policy};
 use super::kind::{I32_MAX, U32_MAX, UNBOUNDED, put};
 use super::persistence::{
     appendfsync_of, set_appendfsync, set_appendonly, set_durability_policy, set_save,
@@ -16,6 +15,7 @@ use crate::tls::ClientCertificates;
 use auth::audit::key_filter::KeyFilter;
 use base::slot_map::CORE_COUNT_MAX;
 use netio::Listen;
+use shards::Eviction;
 use shards::IdmpWindow;
 use shards::events::Classes;
 
@@ -116,12 +116,12 @@ pub static SETTINGS: &[Setting] = &[
         name: "availability-zone",
         summary: "The zone that INFO and HELLO report, so that clients can prefer a near replica.",
         kind: Text("a zone name"),
-        get: |s| s.extended().availability_zone,
+        get: |s| s.availability_zone.clone(),
         set: Some(|s, text| {
             if text.len() > HOST_BYTES_MAX || text.chars().any(char::is_control) {
                 return Err(format!("expected a line of at most {HOST_BYTES_MAX} bytes"));
             }
-            s.put_extended(|to| &mut to.availability_zone, text)
+            put(&mut s.availability_zone, text)
         }),
     },
     Setting {
@@ -170,7 +170,7 @@ pub static SETTINGS: &[Setting] = &[
         summary: "Selects the defaults for a cache: maxmemory-policy allkeys-adaptive and \
             stop-writes-on-bgsave-error no.",
         kind: Kind::Switch,
-        get: |s| yes(s.extended().is_cache),
+        get: |s| yes(s.is_cache),
         set: None,
     },
     Setting {
@@ -213,38 +213,43 @@ pub static SETTINGS: &[Setting] = &[
         name: "commandlog-large-reply-max-len",
         summary: "Number of large replies that COMMANDLOG retains.",
         kind: Count(0, I32_MAX, "entries"),
-        get: |s| s.extended().large_replies.entries_max.to_string(),
-        set: Some(|s, text| s.put_extended(|to| &mut to.large_replies.entries_max, text)),
+        get: |s| s.large_replies.entries_max.to_string(),
+        set: Some(|s, text| put(&mut s.large_replies.entries_max, text)),
     },
     Setting {
         name: "commandlog-large-request-max-len",
         summary: "Number of large requests that COMMANDLOG retains.",
         kind: Count(0, I32_MAX, "entries"),
-        get: |s| s.extended().large_requests.entries_max.to_string(),
-        set: Some(|s, text| s.put_extended(|to| &mut to.large_requests.entries_max, text)),
+        get: |s| s.large_requests.entries_max.to_string(),
+        set: Some(|s, text| put(&mut s.large_requests.entries_max, text)),
     },
     Setting {
         name: "commandlog-reply-larger-than",
         summary: "Size from which COMMANDLOG records a reply; -1 disables.",
         kind: Count(-1, UNBOUNDED, "bytes"),
-        get: |s| s.extended().large_replies.bytes_min.to_string(),
-        set: Some(|s, text| s.put_extended(|to| &mut to.large_replies.bytes_min, text)),
+        get: |s| s.large_replies.bytes_min.to_string(),
+        set: Some(|s, text| put(&mut s.large_replies.bytes_min, text)),
     },
     Setting {
         name: "commandlog-request-larger-than",
         summary: "Size from which COMMANDLOG records a request; -1 disables.",
         kind: Count(-1, UNBOUNDED, "bytes"),
-        get: |s| s.extended().large_requests.bytes_min.to_string(),
-        set: Some(|s, text| s.put_extended(|to| &mut to.large_requests.bytes_min, text)),
+        get: |s| s.large_requests.bytes_min.to_string(),
+        set: Some(|s, text| put(&mut s.large_requests.bytes_min, text)),
     },
     Setting {
         name: "connection-migration",
         summary: "Move a connection to the core that owns nearly all of the keys that it uses.",
         kind: Switch,
-        get: |s| yes(s.extended().migrates_connections),
-        set: Some(|s, text| {
-            s.change_extended(|extended| keep(&mut extended.migrates_connections, text == "yes"))
-        }),
+        get: |s| yes(s.migrates_connections),
+        set: Some(|s, text| keep(&mut s.migrates_connections, text == "yes")),
+    },
+    Setting {
+        name: "daemonize",
+        summary: "Run in the background, unless started by systemd with Type=notify or as PID 1.",
+        kind: Switch,
+        get: |s| yes(s.daemonize),
+        set: None,
     },
     Setting {
         name: "databases",
@@ -270,7 +275,7 @@ pub static SETTINGS: &[Setting] = &[
         summary: "Disk space in the data directory for data that does not fit in maxmemory, as a \
             size or a percentage of the file system, or 0. The directory remembers it.",
         kind: DISK_BYTES,
-        get: |s| s.extended().disk_limit_bytes().to_string(),
+        get: |s| s.disk_limit_bytes().to_string(),
         set: None,
     },
     Setting {
@@ -278,7 +283,7 @@ pub static SETTINGS: &[Setting] = &[
         summary: "With disk-limit, move every value to disk at once, however small or hot. For \
             tests.",
         kind: Kind::Switch,
-        get: |s| yes(s.extended().spills_all),
+        get: |s| yes(s.spills_all),
         set: None,
     },
     field!("drain-delay-s", drain_delay_s, Count(0, 3600, "seconds"))
@@ -351,8 +356,8 @@ pub static SETTINGS: &[Setting] = &[
         summary: "Share of maxmemory, or of a namespace's quota, that the history of versioned \
             keys and state machines may take.",
         kind: Count(1, 90, "percent"),
-        get: |s| s.extended().history_percent_max.to_string(),
-        set: Some(|s, text| s.put_extended(|to| &mut to.history_percent_max, text)),
+        get: |s| s.history_percent_max.to_string(),
+        set: Some(|s, text| put(&mut s.history_percent_max, text)),
     },
     field!(
         "hll-sparse-max-bytes",
@@ -371,7 +376,7 @@ pub static SETTINGS: &[Setting] = &[
         summary: "Connections per user that the HTTP port serves at once, and likewise the gRPC \
             port. Further ones wait.",
         kind: HTTP_CONNECTIONS,
-        get: |s| s.extended().http_connections_max.to_string(),
+        get: |s| s.http_connections_max.to_string(),
         set: None,
     },
     Setting {
@@ -476,7 +481,7 @@ pub static SETTINGS: &[Setting] = &[
         summary: "Whether a first start from a redis.conf loads its RDB or AOF. With partial, it \
             skips what is not supported.",
         kind: REDIS_DATA_MODES,
-        get: |s| s.extended().load_redis_data.to_string(),
+        get: |s| s.load_redis_data.to_string(),
         set: None,
     },
     field!(
@@ -518,6 +523,13 @@ pub static SETTINGS: &[Setting] = &[
         Count(1, 86_400, "seconds")
     )
     .summary("Duration of a login lockout."),
+    Setting {
+        name: "logfile",
+        summary: "Append the log to this file instead of standard error.",
+        kind: Text("a path"),
+        get: |s| s.logfile.clone(),
+        set: None,
+    },
     Setting {
         name: "loglevel",
         summary: "Redis alias for log-levels: verbose and notice are info, warning is warn, \
@@ -589,9 +601,12 @@ pub static SETTINGS: &[Setting] = &[
     Setting {
         name: "maxmemory-policy",
         summary: "Eviction policy when maxmemory is reached.",
-        kind: Word(&POLICY_NAMES),
-        get: |s| policy_name(s).to_owned(),
-        set: Some(set_policy),
+        kind: Word(&Eviction::NAMES),
+        get: |s| s.policy.name().to_owned(),
+        set: Some(|s, text| {
+            let policy = Eviction::named(text).expect("the name was checked");
+            keep(&mut s.policy, policy)
+        }),
     },
     field!("maxmemory-samples", maxmemory_samples, Count(1, 64, ""))
         .summary("No effect: eviction samples whole buckets."),
@@ -599,14 +614,14 @@ pub static SETTINGS: &[Setting] = &[
         name: "memcached-max-value-size",
         summary: "The largest value that the memcached port accepts.",
         kind: Bytes(1 << 10, 512 << 20),
-        get: |s| s.extended().memcached.value_bytes_max.to_string(),
-        set: Some(|s, text| s.put_extended(|to| &mut to.memcached.value_bytes_max, text)),
+        get: |s| s.memcached.value_bytes_max.to_string(),
+        set: Some(|s, text| put(&mut s.memcached.value_bytes_max, text)),
     },
     Setting {
         name: "memcached-namespace",
         summary: "The namespace of memcached clients, which their flush_all empties.",
         kind: Text("a name or a number"),
-        get: |s| s.extended().memcached.namespace,
+        get: |s| s.memcached.namespace.clone(),
         set: None,
     },
     Setting {
@@ -614,21 +629,21 @@ pub static SETTINGS: &[Setting] = &[
         summary: "Port of the memcached protocols, usually 11211; 0 disables. It makes \
             allkeys-adaptive the default of maxmemory-policy.",
         kind: MEMCACHED_PORT,
-        get: |s| s.extended().memcached.port.to_string(),
+        get: |s| s.memcached.port.to_string(),
         set: None,
     },
     Setting {
         name: "memcached-tls",
         summary: "Require TLS on the memcached port.",
         kind: Switch,
-        get: |s| yes(s.extended().memcached.uses_tls),
+        get: |s| yes(s.memcached.uses_tls),
         set: None,
     },
     Setting {
         name: "memcached-user",
         summary: "Treat every client of the memcached port as this user, without a password.",
         kind: Text("a user name"),
-        get: |s| s.extended().memcached.user,
+        get: |s| s.memcached.user.clone(),
         set: None,
     },
     field!(
@@ -672,14 +687,21 @@ pub static SETTINGS: &[Setting] = &[
         summary: "Which ports deliver only the events of their own keys, as in Redis Cluster: \
             per-core ports (core), all (primary) or none (cluster).",
         kind: Word(&["cluster", "core", "primary"]),
-        get: |s| s.extended().keyspace_scope.to_string(),
-        set: Some(|s, text| s.put_extended(|to| &mut to.keyspace_scope, text)),
+        get: |s| s.keyspace_scope.to_string(),
+        set: Some(|s, text| put(&mut s.keyspace_scope, text)),
     },
     Setting {
         name: "otlp-metrics-every-s",
         summary: "Interval at which all metrics are sent to --otlp-endpoint; 0 sends none.",
         kind: OTLP_INTERVAL,
-        get: |s| s.extended().otlp_metrics_every_s.to_string(),
+        get: |s| s.otlp_metrics_every_s.to_string(),
+        set: None,
+    },
+    Setting {
+        name: "pidfile",
+        summary: "File that holds the process ID while the server runs.",
+        kind: Text("a path"),
+        get: |s| s.pidfile.clone(),
         set: None,
     },
     Setting {
@@ -716,10 +738,10 @@ pub static SETTINGS: &[Setting] = &[
         name: "read-through-prefixes",
         summary: "Key prefixes whose commands fail until they have a read-through sink.",
         kind: Text("PREFIX or NAMESPACE=PREFIX, separated by spaces"),
-        get: |s| s.extended().read_through_prefixes.to_string(),
+        get: |s| s.read_through_prefixes.to_string(),
         set: Some(|s, text| {
             let prefixes = text.parse()?;
-            s.change_extended(|to| to.read_through_prefixes = prefixes);
+            s.read_through_prefixes = prefixes;
             Ok(())
         }),
     },
@@ -752,31 +774,29 @@ pub static SETTINGS: &[Setting] = &[
         summary: "The address that a replica gives its primary and Sentinel, as behind NAT; empty \
             for the one that it connects from. Applies from the next connection.",
         kind: Text("a host name or IP address"),
-        get: |s| s.extended().announced_host,
+        get: |s| s.announced_host.clone(),
         set: Some(|s, text| {
             // It becomes a value in a comma-separated line of the primary's INFO.
             let is_plain = |byte: u8| byte.is_ascii_graphic() && !b",=".contains(&byte);
             if text.len() > HOST_BYTES_MAX || !text.bytes().all(is_plain) {
                 return Err("expected a host name or IP address".into());
             }
-            s.put_extended(|to| &mut to.announced_host, text)
+            put(&mut s.announced_host, text)
         }),
     },
     Setting {
         name: "replica-announce-port",
         summary: "The port that goes with replica-announce-ip; 0 for the listening port.",
         kind: Count(0, 65_535, ""),
-        get: |s| s.extended().announced_port.to_string(),
-        set: Some(|s, text| s.put_extended(|to| &mut to.announced_port, text)),
+        get: |s| s.announced_port.to_string(),
+        set: Some(|s, text| put(&mut s.announced_port, text)),
     },
     Setting {
         name: "replica-announced",
         summary: "Let Sentinel list this replica to clients. It can be promoted either way.",
         kind: Switch,
-        get: |s| yes(s.extended().is_announced),
-        set: Some(|s, text| {
-            s.change_extended(|extended| keep(&mut extended.is_announced, text == "yes"))
-        }),
+        get: |s| yes(s.is_announced),
+        set: Some(|s, text| keep(&mut s.is_announced, text == "yes")),
     },
     field!("replica-priority", replica_priority, Count(0, I32_MAX, ""))
         .summary("Sentinel promotion priority. Lower values are preferred; 0 prevents promotion."),
@@ -826,8 +846,8 @@ pub static SETTINGS: &[Setting] = &[
         summary: "Interval between the restore points of a sharded cluster that is backed up or \
             archived; 0 disables them.",
         kind: Count(0, 86_400, "seconds"),
-        get: |s| s.extended().restore_point_every_s.to_string(),
-        set: Some(|s, text| s.put_extended(|to| &mut to.restore_point_every_s, text)),
+        get: |s| s.restore_point_every_s.to_string(),
+        set: Some(|s, text| put(&mut s.restore_point_every_s, text)),
     },
     Setting {
         name: "save",
@@ -897,7 +917,7 @@ pub static SETTINGS: &[Setting] = &[
         name: "sql-locale",
         summary: "Locale of new SQL databases. Without one, text sorts by code point.",
         kind: Text("a locale, such as en_US.UTF-8"),
-        get: |s| s.extended().sql_locale,
+        get: |s| s.sql_locale.clone(),
         set: None,
     },
     Setting {
@@ -905,7 +925,7 @@ pub static SETTINGS: &[Setting] = &[
         summary: "Memory of all SQL statements, cursors and uncommitted writes together; 0 for \
             half of the available memory.",
         kind: SQL_MEMORY,
-        get: |s| s.extended().sql_memory_mib.to_string(),
+        get: |s| s.sql_memory_mib.to_string(),
         set: None,
     },
     switch!("stop-writes-on-bgsave-error", stops_writes_on_save_error).summary(
@@ -916,15 +936,15 @@ pub static SETTINGS: &[Setting] = &[
         name: "stream-idmp-duration",
         summary: "How long a stream recognizes retries of XADD IDMP, unless XCFGSET sets it.",
         kind: Count(1, *IdmpWindow::SECONDS.end() as i64, "seconds"),
-        get: |s| s.extended().idmp_window.seconds.to_string(),
-        set: Some(|s, text| s.put_extended(|to| &mut to.idmp_window.seconds, text)),
+        get: |s| s.idmp_window.seconds.to_string(),
+        set: Some(|s, text| put(&mut s.idmp_window.seconds, text)),
     },
     Setting {
         name: "stream-idmp-maxsize",
         summary: "How many messages of each producer a stream remembers, unless XCFGSET sets it.",
         kind: Count(1, *IdmpWindow::LEN.end() as i64, "entries"),
-        get: |s| s.extended().idmp_window.len.to_string(),
-        set: Some(|s, text| s.put_extended(|to| &mut to.idmp_window.len, text)),
+        get: |s| s.idmp_window.len.to_string(),
+        set: Some(|s, text| put(&mut s.idmp_window.len, text)),
     },
     field!(
         "stream-node-max-bytes",
@@ -951,7 +971,7 @@ pub static SETTINGS: &[Setting] = &[
         summary: "Connections that may wait to be accepted, per listener; the kernel caps it at \
             net.core.somaxconn.",
         kind: TCP_BACKLOG,
-        get: |s| s.extended().tcp_backlog.to_string(),
+        get: |s| s.tcp_backlog.to_string(),
         set: None,
     },
     field!(
@@ -968,7 +988,7 @@ pub static SETTINGS: &[Setting] = &[
         summary: "Worker threads, one shard each; 0 chooses by the available CPUs and maxmemory. \
             Cannot be combined with cores.",
         kind: THREADS,
-        get: |s| s.extended().threads.to_string(),
+        get: |s| s.threads.to_string(),
         set: None,
     },
     field!("timeout", idle_timeout_s, Count(0, I32_MAX, "seconds"))
@@ -1082,15 +1102,8 @@ pub static SETTINGS: &[Setting] = &[
         summary: "With auto, the least used values are compressed when memory is short. \
             NAMESPACE=MODE overrides a namespace.",
         kind: Text(crate::value_compression::FORM),
-        get: |s| {
-            s.extended()
-                .value_compression
-                .unwrap_or_default()
-                .to_string()
-        },
-        set: Some(|s, text| {
-            s.put_extended(|to| to.value_compression.insert(Default::default()), text)
-        }),
+        get: |s| s.value_compression.clone().unwrap_or_default().to_string(),
+        set: Some(|s, text| put(s.value_compression.insert(Default::default()), text)),
     },
     field!(
         "zset-max-listpack-entries",

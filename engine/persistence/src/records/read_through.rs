@@ -56,7 +56,7 @@ fn required(settings: &Settings) -> Vec<(Db, Vec<u8>)> {
     let resolve = |(namespace, prefix): (&str, &str)| {
         Some((settings.resolve_db(namespace.as_bytes())?, prefix.into()))
     };
-    let prefixes = settings.extended().read_through_prefixes;
+    let prefixes = &settings.read_through_prefixes;
     prefixes.iter().filter_map(resolve).collect()
 }
 

@@ -175,7 +175,7 @@ impl ShardSnapshot {
             Some((
                 SpillLog::of(state.shard)?,
                 state.shard.feature_level(),
-                state.settings.extended().spills_all,
+                state.settings.spills_all,
             ))
         };
         let (log, level, spills_all) = self.ctx.with_shard(inspect).await?;

@@ -118,9 +118,8 @@ impl Spiller {
         shared: &SharedSpill,
         shard: &mut Shard,
     ) -> Option<Box<Spiller>> {
-        let extended = settings.extended();
-        let limit_bytes = extended.disk_limit_bytes();
-        let spills_all = extended.spills_all;
+        let limit_bytes = settings.disk_limit_bytes();
+        let spills_all = settings.spills_all;
         if limit_bytes == 0 {
             return None;
         }

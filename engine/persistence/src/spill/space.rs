@@ -13,8 +13,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
 const SEGMENTS_PER_CORE_MIN: u64 = 64;
-const SEGMENT_BYTES_MIN: u64 =
-    config::settings::extended::DISK_LIMIT_PER_CORE_MIN / SEGMENTS_PER_CORE_MIN;
+const SEGMENT_BYTES_MIN: u64 = config::settings::DISK_LIMIT_PER_CORE_MIN / SEGMENTS_PER_CORE_MIN;
 const SEGMENT_BYTES_MAX: u64 = 64 << 20;
 const BLOCK_BYTES_MAX: u32 = 256 << 10;
 /// An entry is encrypted and copied in one step, so its size bounds the delay that clients see.

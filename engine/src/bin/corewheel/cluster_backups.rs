@@ -9,10 +9,10 @@ use tools::backup::cluster::{back_up_group, write_manifest};
 /// Lets a server that has `--backup-to` take part in cluster backups.
 pub(crate) fn enable(shared: &SharedState, settings: &Settings) {
     let store = settings
-        .fixed
-        .get("backup-to")
-        .filter(|store| !store.is_empty())
-        .cloned();
+        .startup
+        .backup_to
+        .clone()
+        .filter(|store| !store.is_empty());
     let Some((store, dir)) = store.zip(settings.dir.clone()) else {
         return;
     };

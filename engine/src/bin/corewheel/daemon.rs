@@ -21,17 +21,13 @@ pub(crate) struct Daemon {
 
 impl Daemon {
     pub(crate) fn new(settings: &Settings, is_child: bool, is_hot_restart: bool) -> Daemon {
-        let value = |name| settings.value(name).filter(|value| !value.is_empty());
         // systemd and container runtimes treat the exit of the first process as the end of the
         // service.
         let is_supervised = std::env::var_os("NOTIFY_SOCKET").is_some() || std::process::id() == 1;
         Daemon {
-            daemonize: value("daemonize").is_some_and(|value| value == "yes")
-                && !is_supervised
-                && !is_child
-                && !is_hot_restart,
+            daemonize: settings.daemonize && !is_supervised && !is_child && !is_hot_restart,
             logfile: logfile(settings),
-            pidfile: value("pidfile"),
+            pidfile: Some(settings.pidfile.clone()).filter(|path| !path.is_empty()),
             is_child: is_child && !is_hot_restart,
         }
     }
@@ -117,7 +113,7 @@ impl Drop for Daemon {
 
 /// The path of the log file, if one is configured.
 pub(crate) fn logfile(settings: &Settings) -> Option<String> {
-    settings.value("logfile").filter(|path| !path.is_empty())
+    Some(settings.logfile.clone()).filter(|path| !path.is_empty())
 }
 
 /// Reopens the log file after rotation. On failure, the previous file stays open.

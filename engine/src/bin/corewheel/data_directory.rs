@@ -8,7 +8,7 @@ use crate::sd_notify;
 use config::args::{ConfigSources, ServerConfig, human_bytes, redis_data_to_load};
 use config::durability::{DurabilityPolicy, Level};
 use config::gateway_socket::GatewaySocket;
-use config::settings::extended::LoadRedisData;
+use config::settings::LoadRedisData;
 use config::settings::{LOG_SEGMENT_BYTES_MIN, Settings};
 use engine::runtime::server::Server;
 use netio::Listen;
@@ -53,7 +53,7 @@ pub(crate) fn prepare(
 /// A directory that was restored, or written by an earlier release, can have cold data without
 /// remembering a `disk-limit`.
 fn require_disk_limit(settings: &Settings, directory: &DataDir) -> Result<(), String> {
-    if settings.extended().disk_limit.is_some()
+    if settings.disk_limit.is_some()
         || settings.policy == Eviction::NoEviction
         || !directory.has_cold_data()
     {
@@ -92,7 +92,7 @@ fn load_redis_data(
     );
     if settings.memory_bytes_asked > 0
         && used_bytes > settings.memory_bytes_asked
-        && settings.extended().disk_limit_bytes() == 0
+        && settings.disk_limit_bytes() == 0
     {
         tracing::warn!(
             "the data takes {}, which exceeds maxmemory, so maxmemory-policy applies",
@@ -163,7 +163,7 @@ fn load_into(
     match startup::load(
         source,
         &socket,
-        config.settings.extended().load_redis_data == LoadRedisData::Partial,
+        config.settings.load_redis_data == LoadRedisData::Partial,
     ) {
         Ok(loaded) => {
             server.save_and_stop()?;
@@ -183,11 +183,11 @@ fn load_into(
 fn private_settings(settings: &Settings, folder: &Path, socket: &GatewaySocket) -> Settings {
     // As in Redis, all data is loaded before `maxmemory` applies. The disk tier needs the limit, to
     // know when to spill.
-    let spills = settings.extended().disk_limit_bytes() > 0 && settings.memory_bytes_max > 0;
+    let spills = settings.disk_limit_bytes() > 0 && settings.memory_bytes_max > 0;
     let unspilled_bytes_max = settings
         .memory_bytes_max
         .max(base::host_memory::default_bytes_max());
-    let mut private = Settings {
+    Settings {
         listens: Vec::new(),
         cluster_port_first: None,
         door: Some(socket.clone()),
@@ -214,8 +214,10 @@ fn private_settings(settings: &Settings, folder: &Path, socket: &GatewaySocket) 
         keys: settings.keys.clone(),
         logging: LogConfig::now(),
         hides_user_data: settings.hides_user_data,
+        disk_limit: settings.disk_limit,
+        spills_all: settings.spills_all,
+        value_compression: settings.value_compression.clone(),
+        idmp_window: settings.idmp_window,
         ..Settings::default()
-    };
-    private.set_extended(settings.extended());
-    private
+    }
 }

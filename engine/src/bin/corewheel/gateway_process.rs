@@ -129,14 +129,10 @@ impl GatewayProcess {
             backups,
             takes_over,
         });
-        let number = |name: &str| {
-            settings
-                .fixed
-                .get(name)
-                .and_then(|value| value.parse::<u16>().ok())
-        };
-        plan.threads =
-            number("gateway-threads").map_or(settings.cpus.len().div_ceil(4), usize::from);
+        let startup = &settings.startup;
+        plan.threads = startup
+            .gateway_threads
+            .map_or(settings.cpus.len().div_ceil(4), |count| count.get().into());
         if let Some(replica_set) =
             ReplicaSetConfig::from_settings(settings).map_err(std::io::Error::other)?
         {
@@ -152,18 +148,24 @@ impl GatewayProcess {
         let slots = SlotMap::new(settings.cpus.len() as u16);
         [plan.store_core, plan.rcp.core] =
             [b"kv", b"sm"].map(|store| slots.core_of(shards::Slot::of(store)).0);
-        plan.rcp.namespace = settings
-            .fixed
-            .get("rcp-namespace")
+        if let Some(name) = startup
+            .rcp_namespace
+            .clone()
             .filter(|name| !name.is_empty())
-            .unwrap_or(&plan.rcp.namespace)
-            .clone();
-        plan.rcp.connections_max =
-            number("rcp-max-connections").unwrap_or(plan.rcp.connections_max);
-        plan.rcp.idle_timeout_s = number("rcp-idle-timeout").unwrap_or(plan.rcp.idle_timeout_s);
+        {
+            plan.rcp.namespace = name;
+        }
+        plan.rcp.connections_max = startup
+            .rcp_max_connections
+            .map_or(plan.rcp.connections_max, u16::from);
+        plan.rcp.idle_timeout_s = startup.rcp_idle_timeout.unwrap_or(plan.rcp.idle_timeout_s);
         plan.settings = crate::config_command::annotated(settings, source_of);
         for protocol in Protocol::ALL {
-            if let Some(port) = number(&format!("{}-port", protocol.name())) {
+            let port = match protocol {
+                Protocol::Etcd => startup.etcd_port,
+                Protocol::Rcp => startup.rcp_port,
+            };
+            if let Some(port) = port.and_then(|port| port.number()) {
                 plan.optional.insert(
                     *protocol,
                     addresses(&settings.bind)

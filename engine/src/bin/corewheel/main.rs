@@ -541,7 +541,7 @@ fn fit_ports(settings: &mut Settings) {
 /// their file system.
 fn check_spill_resources(settings: &Settings) -> Result<(), String> {
     const CLIENTS_MIN: u64 = 32;
-    let limit_bytes = settings.extended().disk_limit_bytes();
+    let limit_bytes = settings.disk_limit_bytes();
     let needed = own_descriptors(settings) + CLIENTS_MIN;
     let Some(dir) = settings.dir.as_ref().filter(|_| limit_bytes > 0) else {
         return Ok(());
@@ -568,11 +568,8 @@ fn check_spill_resources(settings: &Settings) -> Result<(), String> {
 fn own_descriptors(settings: &Settings) -> u64 {
     /// Descriptors per core for listeners, io_uring rings and eventfds.
     const RESERVED_PER_CORE: u64 = 32;
-    let spill_files = SpillSpace::new(
-        settings.extended().disk_limit_bytes(),
-        settings.cpus.len() as u16,
-    )
-    .segments_max();
+    let spill_files =
+        SpillSpace::new(settings.disk_limit_bytes(), settings.cpus.len() as u16).segments_max();
     RESERVED_PER_CORE * (settings.cpus.len() as u64 + 1) + spill_files
 }
 

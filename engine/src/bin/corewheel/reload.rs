@@ -8,7 +8,6 @@ use crate::admin_client::AdminClient;
 use config::args::{ConfigSources, LoadedConfig, ServerArgs};
 use config::baseline::SettingsBaseline;
 use config::gateway_socket::GatewaySocket;
-use config::redis_conf::directives::PROCESS;
 use config::settings::{ConfiguredPasswords, SETTINGS, Settings};
 use engine::shared_state::SharedState;
 use std::collections::BTreeMap;
@@ -159,14 +158,9 @@ impl Changes {
         let settings = SETTINGS
             .iter()
             .map(|setting| (setting.name, (setting.get)(next), setting.is_live()));
-        let process = PROCESS
-            .iter()
-            .filter_map(|name| Some((*name, next.value(name)?)));
         let startup_only = next
-            .fixed
-            .clone()
+            .startup_values()
             .into_iter()
-            .chain(process)
             .map(|(name, value)| (name, value, false));
         let mut reloads_files = false;
         for (name, wanted, is_live) in settings

@@ -27,8 +27,8 @@ pub(crate) fn path() -> PathBuf {
 impl SqlProgram {
     /// Returns `None` if SQL is off or not installed.
     pub(crate) fn new(settings: &Settings, gateway: &Setup) -> Option<SqlProgram> {
-        let number = |name: &str| settings.fixed.get(name)?.parse::<u32>().ok();
-        let port = u16::try_from(number("sql-port")?).ok()?;
+        let startup = &settings.startup;
+        let port = startup.sql_port?.number()?;
         let path = path();
         if !path.is_file() {
             tracing::warn!(
@@ -49,13 +49,13 @@ impl SqlProgram {
                 .collect::<Vec<_>>(),
             "takes_over": gateway.config.takes_over,
             "only_tls": gateway.config.only_tls,
-            "connections_max": number("sql-max-connections").unwrap_or(1000),
-            "query_memory_mib": number("sql-query-memory-mb").unwrap_or(1024),
-            "memory_mib": Some(u64::from(settings.extended().sql_memory_mib))
+            "connections_max": startup.sql_max_connections.map_or(1000, u16::from),
+            "query_memory_mib": startup.sql_query_memory_mb.map_or(1024, u16::from),
+            "memory_mib": Some(u64::from(settings.sql_memory_mib))
                 .filter(|mib| *mib > 0)
                 .unwrap_or((available_bytes() / 2) >> 20),
-            "locale": settings.extended().sql_locale,
-            "statement_timeout_s": number("sql-statement-timeout").unwrap_or(600),
+            "locale": settings.sql_locale,
+            "statement_timeout_s": startup.sql_statement_timeout.unwrap_or(600),
         });
         Some(SqlProgram { path, setup })
     }

@@ -85,7 +85,7 @@ impl<K: Kernel> Context<'_, K> {
                 is_founder: true,
             });
         }
-        if self.settings.extended().memcached.port != 0 {
+        if self.settings.memcached.port != 0 {
             return Err(CallError::Refused(format!(
                 "the first group has --memcached-port, and {NO_REDIRECTS}"
             )));

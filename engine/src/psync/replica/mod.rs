@@ -177,8 +177,7 @@ impl ReplicaControl {
         state.primary_epoch += u64::from(settings.origin.is_none());
         let number = state.number;
         let primary_epoch = state.primary_epoch;
-        let extended = settings.extended();
-        let configured_port = Some(extended.announced_port).filter(|port| *port != 0);
+        let configured_port = Some(settings.announced_port).filter(|port| *port != 0);
         let tls_port = settings.tls.port.filter(|_| settings.tls.replication);
         state.config = settings.origin.clone().map(|origin| Config {
             origin,
@@ -187,7 +186,7 @@ impl ReplicaControl {
             timeout: Duration::from_secs(settings.replica_timeout_s.into()),
             from: settings.origin_from,
             tls: settings.tls.outgoing(settings.tls.replication),
-            announced_host: extended.announced_host,
+            announced_host: settings.announced_host.clone(),
             announced_port: configured_port.or(tls_port),
             db_count: settings.db_count,
             logs: settings.durability_policy().logs(),
