@@ -126,8 +126,11 @@ impl Reply {
 
     fn put_line(&mut self, kind: u8, number: i64) {
         self.bytes.push(kind);
-        self.bytes
-            .extend_from_slice(itoa::Buffer::new().format(number).as_bytes());
+        self.bytes.extend_from_slice(
+            number
+                .format_into(&mut core::fmt::NumBuffer::new())
+                .as_bytes(),
+        );
         self.bytes.extend_from_slice(b"\r\n");
     }
 }

@@ -2,8 +2,8 @@
 
 use super::uring::DirectFile;
 use crate::platform::{Disk, File, Pending};
-use nix::fcntl::{FallocateFlags, fallocate};
-use nix::sys::statvfs::statvfs;
+use rustix::fs::{FallocateFlags, fallocate, statvfs};
+use rustix::io::Errno;
 use std::fs::{self, DirBuilder, OpenOptions};
 use std::io::{self, ErrorKind};
 use std::ops::Range;
@@ -61,10 +61,10 @@ fn allocate(file: &fs::File, range: Range<u64>) -> io::Result<()> {
     match fallocate(
         file,
         FallocateFlags::empty(),
-        range.start as i64,
-        (range.end - range.start) as i64,
+        range.start,
+        range.end - range.start,
     ) {
-        Ok(()) | Err(nix::Error::EOPNOTSUPP) => Ok(()),
+        Ok(()) | Err(Errno::OPNOTSUPP) => Ok(()),
         Err(error) => Err(error.into()),
     }
 }
@@ -144,7 +144,7 @@ impl Disk for HostDisk {
     fn free_bytes<'a>(&'a self, path: &'a Path) -> Pending<'a, u64> {
         self.on_path(path, |path| {
             let space = statvfs(&path)?;
-            Ok(space.blocks_available() * space.fragment_size())
+            Ok(space.f_bavail * space.f_frsize)
         })
     }
 

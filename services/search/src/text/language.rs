@@ -22,7 +22,6 @@ pub(crate) struct Language {
     algorithm: Option<Algorithm>,
 }
 
-/// Greek is left out, because its stemmer panics on words such as "αντιθετε".
 const ALGORITHMS: &[(&str, Option<Algorithm>)] = &[
     ("arabic", Some(Algorithm::Arabic)),
     ("chinese", None),

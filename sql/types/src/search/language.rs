@@ -43,7 +43,7 @@ const LANGUAGES: [(&str, Algorithm, Option<&str>); 17] = [
     ("turkish", Algorithm::Turkish, Some("tr")),
 ];
 
-/// PostgreSQL's other languages. The library's Greek stemmer panics on some words.
+/// PostgreSQL's other languages.
 const MISSING_LANGUAGES: &str =
     "armenian basque catalan greek hindi indonesian irish lithuanian nepali serbian yiddish";
 
@@ -158,7 +158,7 @@ mod tests {
     #[test]
     fn the_libraries_are_those_that_built_the_indexes() {
         let lock_file = include_str!("../../../Cargo.lock");
-        for (name, version) in [("rust-stemmers", "1.2.0"), ("stop-words", "0.10.1")] {
+        for (name, version) in [("rust-stemmers", "1.3.0"), ("stop-words", "0.10.1")] {
             let entry = format!("name = \"{name}\"\nversion = \"{version}\"");
             assert!(lock_file.contains(&entry), "{name} has changed");
         }
