@@ -517,7 +517,7 @@ impl View {
             "log_compression": settings.log_compression,
             "log_key_number": settings.keys.newest().unwrap_or(0),
             "log_base_pending": u8::from(ctx.shared().snapshots.needs_base()),
-            "log_parked": sum(|log| log.parked),
+            "replies_awaiting_sync": sum(|log| log.parked),
             "log_disk_low": u8::from(logs().any(|log| log.is_low)),
             "disk_free_bytes": ctx.shared().outlook.disk_free_bytes(),
             "disk_full_in_s": forecast(ctx.shared().outlook.disk_full_in_s()),
@@ -784,7 +784,7 @@ impl View {
             "cores": self.cores.len(),
             "utilisation": format_args!("{mean:.4}"),
             "turns": metrics.turns,
-            "turn_max_usec": metrics.turn_ns_max / 1000,
+            "iteration_max_usec": metrics.turn_ns_max / 1000,
             "command_max_usec": metrics
                 .commands
                 .iter()
@@ -793,18 +793,18 @@ impl View {
                 .unwrap_or(0)
                 / 1000,
             "hops": metrics.hops,
-            "joints": metrics.joints,
-            "joints_ordered": metrics.joints_ordered,
+            "cross_shard_ops": metrics.joints,
+            "cross_shard_locked_ops": metrics.joints_ordered,
             "shard_transfers": metrics.shard_transfers,
             "cross_shard_bytes": metrics.cross_shard_bytes,
-            "lane_pushbacks": metrics.lane_pushbacks,
+            "mesh_pushbacks": metrics.lane_pushbacks,
             "mesh_messages": metrics.mesh_messages,
             "script_restarts": metrics.script_restarts,
             "memory_records": self.usage.memory.records,
             "memory_tables": self.usage.memory.buckets + self.usage.memory.directories,
             "memory_wheel": self.usage.memory.wheel,
             "memory_dead": self.usage.memory.dead,
-            "memory_lanes": self.usage.held.lanes,
+            "memory_mesh": self.usage.held.lanes,
             "requests_waiting_for_keys": self.sum(|core| core.waiting),
             "clients_stalled": self.sum(|core| core.stalled),
             "clients_core_port": self.sum(|core| core.cluster_clients),
@@ -827,7 +827,7 @@ impl View {
             let _ = write!(
                 text,
                 "core{}:utilisation={:.4},cpu={},clients={},keys={keys},memory={},commands={},\
-                 hops={},turns={},turn_max_usec={},wheel_backlog={}\r\n",
+                 hops={},turns={},iteration_max_usec={},wheel_backlog={}\r\n",
                 stats.core.0,
                 utilisation(stats),
                 ctx.cpu_of(stats.core),

@@ -374,7 +374,7 @@ fn backpressure_applies_to_monitored_clients() {
         }
     }
     (0..6_000).for_each(|_| assert_eq!(world.reply(&mut worker).to_string(), "nil"));
-    assert!(info(&mut world, &mut worker, "lane_pushbacks") > 0);
+    assert!(info(&mut world, &mut worker, "mesh_pushbacks") > 0);
 }
 
 #[test]

@@ -722,7 +722,7 @@ fn script_waits_for_unrelated_locks_on_its_shard() {
     session.run(1, "");
     assert_eq!(
         (
-            session.counter("joints"),
+            session.counter("cross_shard_ops"),
             session.counter("script_restarts")
         ),
         (50, 0),

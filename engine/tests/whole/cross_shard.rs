@@ -233,7 +233,7 @@ fn a_union_is_counted_without_locks_and_as_on_one_shard() {
     let [mut one, mut several] = [1, 3].map(|cores| Server::new(1, cores));
     assert_eq!(several.pipeline(&setup), one.pipeline(&setup));
     assert_eq!(several.pipeline(&counts), one.pipeline(&counts));
-    assert_eq!(several.counters(["joints_ordered:"]), [0]);
+    assert_eq!(several.counters(["cross_shard_locked_ops:"]), [0]);
     let calls = ["cmdstat_pfcount:calls=", "errorstat_WRONGTYPE:count="];
     assert_eq!(several.counters(calls), one.counters(calls));
 }
@@ -281,7 +281,7 @@ fn pipelined_transactions_take_no_locks_and_share_syncs() {
         "{replies:?}"
     );
     let [locked, transfers, calls, syncs] = server.counters([
-        "joints_ordered:",
+        "cross_shard_locked_ops:",
         "shard_transfers:",
         "cmdstat_mset:calls=",
         "log_syncs:",
@@ -303,7 +303,7 @@ fn repeated_reads_of_large_sets_skip_the_key_locks() {
         (small, [5, 6]),
     ] {
         assert!(server.pipeline(line)[0].starts_with(':'));
-        let counts = server.counters(["joints_ordered:", "shard_transfers:"]);
+        let counts = server.counters(["cross_shard_locked_ops:", "shard_transfers:"]);
         assert_eq!(counts, expected, "{line}");
     }
 }
@@ -321,7 +321,7 @@ fn watched_transactions_lock_keys_only_across_shards() {
             "[:1]"
         );
         assert_eq!(
-            server.counters(["joints_ordered:", "shard_transfers:"]),
+            server.counters(["cross_shard_locked_ops:", "shard_transfers:"]),
             expected
         );
     }

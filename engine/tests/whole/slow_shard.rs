@@ -87,7 +87,7 @@ fn pushbacks(world: &mut World, client: &mut Client) -> u64 {
     let info = world.ask(client, "INFO everything").text();
     let value = info
         .lines()
-        .find_map(|line| line.strip_prefix("lane_pushbacks:"));
+        .find_map(|line| line.strip_prefix("mesh_pushbacks:"));
     value.unwrap().parse().unwrap()
 }
 

@@ -390,7 +390,7 @@ impl Durability {
             log_bytes: info
                 .count("log_bytes")
                 .or_else(|| info.count("aof_current_size")),
-            waiting_replies: info.count("log_parked"),
+            waiting_replies: info.count("replies_awaiting_sync"),
             last_snapshot_s_ago: info
                 .count("rdb_last_save_time")
                 .filter(|_| saved)
@@ -432,7 +432,7 @@ mod tests {
         maxmemory:4194304\nmaxmemory_policy:noeviction\nused_memory_rss:2097152\n\
         keyspace_hits:3\nkeyspace_misses:1\ninstantaneous_ops_per_sec:12345\nconnected_clients:2\n\
         maxclients:10\nblocked_clients:1\ndurability:batch\n\
-        log_bytes:1024\nlog_parked:0\nrdb_saves:1\nrdb_last_save_time:940\n\
+        log_bytes:1024\nreplies_awaiting_sync:0\nrdb_saves:1\nrdb_last_save_time:940\n\
         core0:utilisation=0.5,clients=2,keys=5\ncore1:utilisation=0.1,clients=0,keys=2\n\
         db0:keys=4,expires=0\ndb2:keys=3,expires=0\n\
         slave0:ip=r,port=1,state=online,offset=1,lag=0\n";
