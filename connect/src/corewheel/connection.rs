@@ -39,13 +39,13 @@ pub(crate) struct ServerOptions {
     #[arg(value_parser = |text: &str| Address::parse(text).ok_or("expected HOST:PORT"))]
     seeds: Vec<Address>,
     /// Namespace name or number [default: the URL's, or 0]
-    #[arg(long, short, alias = "db")]
+    #[arg(long, short, visible_alias = "db")]
     namespace: Option<String>,
     /// Username [default: the URL's, or default]
     #[arg(long, value_name = "NAME")]
     user: Option<String>,
     /// Password; visible in the process list, so prefer --password-file or COREWHEEL_PASSWORD
-    #[arg(long, short = 'a', alias = "pass", conflicts_with = "password_file")]
+    #[arg(long, short = 'a', visible_alias = "pass", conflicts_with = "password_file")]
     password: Option<String>,
     /// File whose first line is the password [default: the URL's, or $COREWHEEL_PASSWORD]
     #[arg(long, value_name = "FILE")]

@@ -4,6 +4,7 @@
 use config::catalog::descriptions;
 use config::namespaces::FIELDS;
 use config::redis_conf::directives::{UNSUPPORTED, without_effect};
+use config::settings::OLD_NAMES;
 use shards::command::{COMMANDS_BY_NUMBER, categories};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -117,6 +118,9 @@ fn settings_page_is_current() {
             field.kind.to_string(),
         ]
     });
+    let other_names = OLD_NAMES
+        .iter()
+        .map(|(other, name)| [format!("`{other}`"), format!("`{name}`")]);
     let unsupported = UNSUPPORTED.iter().map(|directive| {
         [
             code(directive.name),
@@ -133,6 +137,8 @@ fn settings_page_is_current() {
         ),
         "\n## Namespace settings\n",
         &table(["Field", "Description", "Values"], fields),
+        "\n## Other names\n\nThese names of Redis and Valkey are accepted too.\n",
+        &table(["Name", "Setting"], other_names),
         "\n## Unsupported Redis directives\n\nAny value other than Redis's default prevents \
          startup.\n",
         &table(["Directive", "Default", "Advice"], unsupported),

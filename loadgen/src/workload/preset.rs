@@ -8,16 +8,12 @@ use crate::keys::{KeyShape, THETA_YCSB};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Preset {
     /// Strings with a sliding TTL: GETEX, SET and DEL
-    #[value(alias = "session")]
     Sessions,
     /// Reliable queues on lists: LPUSH, LMOVE, RPOP and LLEN
-    #[value(alias = "queue")]
     Queues,
     /// Fixed-window counters, updated by a script: EVAL and PTTL
-    #[value(alias = "rate-limiter")]
     RateLimiters,
     /// Sorted sets: ZINCRBY, ZREVRANK and ZREVRANGE
-    #[value(alias = "leaderboard")]
     Leaderboards,
 }
 

@@ -128,7 +128,7 @@ pub(crate) const INERT: &[Inert] = &[
 ];
 
 /// Legacy or Valkey names of parameters, and their names here. Both are accepted and reported.
-pub(super) const OLD_NAMES: &[(&str, &str)] = &[
+pub const OLD_NAMES: &[(&str, &str)] = &[
     (
         "commandlog-execution-slower-than",
         "slowlog-log-slower-than",

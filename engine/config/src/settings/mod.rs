@@ -35,7 +35,7 @@ use auth::{Defaults, JwtSettings, LoginLimits, NamespaceNames, UserSettings, Use
 pub use bind::{addresses, bind_word, bind_words};
 pub use defrag::DefragSettings;
 pub use file::ConfiguredPasswords;
-use inert::OLD_NAMES;
+pub use inert::OLD_NAMES;
 pub(crate) use inert::{INERT, resolve_alias};
 pub use kind::Kind;
 pub(crate) use kind::{U32_MAX, UNBOUNDED, put};

@@ -11,6 +11,7 @@ use base::request::{Job, Request};
 use shards::command::{COMMANDS_BY_NUMBER, Call, Flags, Handler, find};
 use shards::read_through::{Holder, NOT_LOADED, Presence};
 use shards::{Db, Shard};
+use wire::error::Code;
 use wire::{Args, Proto};
 
 const INVALID_ROW: &[u8] = b"-ERR the key is not in memory, and its row in the sink's table is \
@@ -161,7 +162,7 @@ impl Executor {
         self.notices.replace(earlier_events);
         // The waiters' replies depend on their keys by themselves.
         self.take_depends();
-        if reply.starts_with(b"-OOM") {
+        if Code::of_reply(&reply) == Some(Code::OutOfMemory) {
             Err(super::OUT_OF_MEMORY)
         } else if reply.starts_with(b"-") {
             Err(INVALID_ROW)
