@@ -17,7 +17,8 @@ SECONDS_MAX = 90
 HERE = os.path.join(os.path.dirname(os.path.abspath(__file__)), "programs")
 
 # Django 6 needs Python 3.12, and Debian 12 has 3.11.
-PYTHON = ["celery[redis]==5.7.0", "django==5.2.20", "redis==8.2.1", "rq==3.1.0"]
+# With redis-py 8.2, an RQ worker often takes 60 s to stop, also on Redis: stopping the pub/sub thread now waits for its timeout.
+PYTHON = ["celery[redis]==5.7.0", "django==5.2.20", "redis==8.1.0", "rq==3.1.0"]
 PACKAGES = {"sidekiq": "ruby-sidekiq", "php": "php-cli php-redis"}
 AREAS = {
     "ioredis": "node ioredis.mjs", "node-redis": "node node_redis.mjs", "BullMQ": "node bullmq.mjs", "Django cache": "python django_cache.py",
