@@ -2,6 +2,7 @@
 
 import os
 import re
+import shutil
 import signal
 import subprocess
 import tempfile
@@ -279,6 +280,19 @@ class Members(Case):
             self.assertTrue(shared - segments(follower.dir))
             follower.stop()
             tool("check", follower.dir, statuses=(0, 1))
+
+    def test_standalone_cold_data_becomes_an_incremental_first_snapshot(self) -> None:
+        self.start(*ALL_COLD)
+        fill(self.client)
+        wait_for("cold values", lambda: self.count("spill_entries") >= KEYS)
+        self.server.stop()
+        cluster = ReplicaSet(COREWHEEL, 1, flags=ALL_COLD)
+        shutil.move(self.dir, cluster.nodes[0].dir)
+        with cluster:
+            self.assertTrue(segments(cluster.leader().dir))
+            self.assertTrue(list(self.add(cluster).glob("*.spill")))
+            with cluster.leader().client() as client:
+                self.assertEqual(wrong_keys(client), set())
 
     def test_a_damaged_segment_is_not_sent(self) -> None:
         with ReplicaSet(COREWHEEL, 1, flags=ALL_COLD) as cluster:

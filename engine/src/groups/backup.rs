@@ -1,9 +1,7 @@
 //! Cluster backups. Every leader backs up its own directory, and a manifest then names these
 //! backups as one set.
 //!
-//! The backups follow a restore point, at which `restore` ends each group's log. Below feature
-//! level 4 there is none. The manifest is then written only if the map did not change meanwhile, so
-//! that each partition is in exactly one backup.
+//! The backups follow a restore point, at which `restore` ends each group's log.
 
 use super::control::Control;
 use super::operations::Operation;
@@ -13,7 +11,6 @@ use persistence::restore_point::RestorePoint;
 use replication::{CallError, GroupId, Network};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use shards::wal::FeatureLevel;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
@@ -23,48 +20,28 @@ const POINT_ATTEMPTS: usize = 3;
 const POINT_RETRY: Duration = Duration::from_secs(1);
 
 /// Work for one node. Its result is a backup ID.
-#[derive(Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BackupStep {
     /// Back up this node, which leads the group of this name.
     Group(String),
-    /// Write the manifest for these group names and backup IDs. The first group comes first.
-    Manifest(Vec<(String, String)>),
+    /// Write the manifest for these group names and backup IDs, and their restore point. The first
+    /// group comes first.
+    Manifest(Vec<(String, String)>, RestorePoint),
 }
 
 /// Carries out a step. It is called on a thread of its own.
 pub type BackupRunner = Arc<dyn Fn(BackupStep) -> Result<String, String> + Send + Sync>;
 
-/// Like [`BackupStep::Manifest`], with the restore point.
-pub type ManifestWriter =
-    Arc<dyn Fn(Vec<(String, String)>, RestorePoint) -> Result<String, String> + Send + Sync>;
-
-/// A [`BackupStep`], with what feature level 4 added.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Step {
-    Group(String),
-    Manifest(Vec<(String, String)>, Option<RestorePoint>),
-}
-
-impl From<BackupStep> for Step {
-    fn from(step: BackupStep) -> Step {
-        match step {
-            BackupStep::Group(name) => Step::Group(name),
-            BackupStep::Manifest(groups) => Step::Manifest(groups, None),
-        }
-    }
-}
-
 /// Runs one step at a time.
 #[derive(Default)]
 pub struct Backups {
     runner: OnceLock<BackupRunner>,
-    manifest_writer: OnceLock<ManifestWriter>,
     latest: Mutex<Option<Arc<Job>>>,
 }
 
 struct Job {
     id: u64,
-    step: Step,
+    step: BackupStep,
     result: OnceLock<Result<String, String>>,
 }
 
@@ -74,17 +51,12 @@ impl Backups {
         self.runner.get_or_init(|| runner);
     }
 
-    /// Lets this node write manifests that have a restore point. Without it, they have none.
-    pub fn set_manifest_writer(&self, writer: ManifestWriter) {
-        self.manifest_writer.get_or_init(|| writer);
-    }
-
     pub(super) fn is_enabled(&self) -> bool {
         self.runner.get().is_some()
     }
 
     /// Starts the step of job `id` unless it has started. Returns `None` while it runs.
-    pub(super) fn poll(&self, id: u64, step: Step) -> Result<Option<String>, String> {
+    pub(super) fn poll(&self, id: u64, step: BackupStep) -> Result<Option<String>, String> {
         let runner = self
             .runner
             .get()
@@ -106,13 +78,8 @@ impl Backups {
             result: OnceLock::new(),
         });
         let running = job.clone();
-        let writer = self.manifest_writer.get().cloned();
         let run = move || {
-            let _ = running.result.set(match (running.step.clone(), writer) {
-                (Step::Group(name), _) => runner(BackupStep::Group(name)),
-                (Step::Manifest(groups, Some(point)), Some(writer)) => writer(groups, point),
-                (Step::Manifest(groups, _), _) => runner(BackupStep::Manifest(groups)),
-            });
+            let _ = running.result.set(runner(running.step.clone()));
         };
         base::spawn_helper("backup", run).map_err(|error| error.to_string())?;
         *latest = Some(job);
@@ -138,9 +105,6 @@ pub(crate) async fn create(
     Control::AwaitCopies
         .send::<()>(network, GroupId::FIRST)
         .await?;
-    if node.feature_level() < FeatureLevel::V4 {
-        return create_without_point(network, job).await;
-    }
     let (point, groups) = create_point(network, node).await?;
     let backups = groups
         .iter()
@@ -149,7 +113,7 @@ pub(crate) async fn create(
             let request = Operation::Backup {
                 job,
                 term: marker.term,
-                step: Step::Group(name.clone()),
+                step: BackupStep::Group(name.clone()),
             };
             async move {
                 let backup =
@@ -167,13 +131,13 @@ pub(crate) async fn create(
     let request = Operation::Backup {
         job,
         term: point.markers[0].1.term,
-        step: Step::Manifest(backups.clone(), Some(point.clone())),
+        step: BackupStep::Manifest(backups.clone(), point.clone()),
     };
     let id = poll(network, async || {
         request.send(network, GroupId::FIRST).await
     })
     .await?;
-    Ok(report(&id, &backups, Some(point.time_ms())))
+    Ok(report(&id, &backups, point.time_ms()))
 }
 
 async fn create_point(
@@ -187,43 +151,6 @@ async fn create_point(
         }
     }
     restore_point::create(network, node, true).await
-}
-
-async fn create_without_point(network: &Network, job: u64) -> Result<Value, CallError> {
-    let map = read_map(network).await?;
-    if map.is_moving() {
-        return Err(CallError::Refused(
-            "partitions are moving; wait until they have, or cancel the plan".to_owned(),
-        ));
-    }
-    let epoch = map.epoch;
-    let backups = map.groups.iter().map(|group| {
-        let request = move || Control::Backup {
-            job,
-            epoch,
-            step: BackupStep::Group(group.name.clone()),
-        };
-        back_up_group(network, &group.name, async move || {
-            request().send(network, group.id).await
-        })
-    });
-    let backups = join_all(backups)
-        .await
-        .into_iter()
-        .collect::<Result<Vec<_>, _>>()?;
-    let request = || Control::Backup {
-        job,
-        epoch,
-        step: BackupStep::Manifest(backups.clone()),
-    };
-    Ok(report(
-        &poll(network, async || {
-            request().send(network, GroupId::FIRST).await
-        })
-        .await?,
-        &backups,
-        None,
-    ))
 }
 
 /// A call that starts a step and returns its result, or `None` while it runs.
@@ -254,7 +181,7 @@ async fn poll(network: &Network, call: impl Poll) -> Result<String, CallError> {
     }
 }
 
-fn report(id: &str, backups: &[(String, String)], restore_point_ms: Option<u64>) -> Value {
+fn report(id: &str, backups: &[(String, String)], restore_point_ms: u64) -> Value {
     let groups: Value = backups
         .iter()
         .map(|(name, id)| json!({ "name": name, "backup": id }))

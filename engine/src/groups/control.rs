@@ -1,6 +1,5 @@
 //! The control plane's requests to the cores of a leader, and their replies.
 
-use super::backup::BackupStep;
 use persistence::records::cluster_map::ClusterMap;
 use replication::{CallError, Encoding, GroupId, Network};
 use rkyv::{Archive, Deserialize, Serialize};
@@ -32,13 +31,6 @@ pub(super) enum Control {
     },
     /// Replies with the [`Usage`] of the receiving core's partitions.
     Usage,
-    /// Starts a job unless it has started. Replies with its result, or with `None` while it runs.
-    /// The map must be at `epoch`.
-    Backup {
-        job: u64,
-        epoch: u64,
-        step: BackupStep,
-    },
 }
 
 /// The state of the first group's definitions. Within a term, the counters only increase.

@@ -1,7 +1,7 @@
-//! Requests to a leader's cores that feature level 4 added. They are JSON, and a level 3 leader
-//! refuses them.
+//! Requests to a leader's cores for plans, pins, backups and the replacement of groups. They are
+//! JSON.
 
-use super::backup::Step;
+use super::backup::BackupStep;
 use super::replace::Replacement;
 use super::replace_first::Succession;
 use replication::{CallError, GroupId, Network};
@@ -48,7 +48,11 @@ pub(super) enum Operation {
     /// Starts a backup job unless it has started. Replies with its result, or with `None` while it
     /// runs. The receiver must lead in `term`, since only that leader has retained the files before
     /// the restore point.
-    Backup { job: u64, term: u64, step: Step },
+    Backup {
+        job: u64,
+        term: u64,
+        step: BackupStep,
+    },
 }
 
 /// What a plan needs to know about one core, apart from its memory.

@@ -10,7 +10,6 @@ use futures_util::future::{join_all, try_join_all};
 use persistence::records::cluster_map::{ClusterMap, GroupState};
 use persistence::restore_point::RestorePoint;
 use replication::{CallError, GroupId, Network};
-use shards::wal::FeatureLevel;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -110,7 +109,6 @@ pub(super) async fn create_periodically(
         if !is_backed_up
             || settings.is_async_group()
             || !(1..=waited_s).contains(&u64::from(settings.restore_point_every_s))
-            || node.feature_level() < FeatureLevel::V4
         {
             continue;
         }

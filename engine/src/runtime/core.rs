@@ -197,11 +197,7 @@ impl<K: Kernel> Core<K> {
         executor
             .shard
             .change_stores(|stores| stores.share_counter_floor(shared.counter_floor.clone()));
-        let layouts = Layouts::new(
-            shared.catalog.store_counts(),
-            shared.definitions().shared_level(),
-            COORDINATOR.get().is_some(),
-        );
+        let layouts = Layouts::new(shared.catalog.store_counts(), COORDINATOR.get().is_some());
         executor.shard.share_layouts(&layouts);
         let spiller = Spiller::attach(
             id,

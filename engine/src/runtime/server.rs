@@ -216,8 +216,7 @@ impl Server {
             now.monotonic,
             base::clock::boot::entropy,
         ));
-        // The offline run has a lower feature level, at which raising the counters discards
-        // history. The member does that later.
+        // The offline run only saves the data. The member that follows it adopts the timeline.
         if let Some(dir) = settings
             .dir
             .as_ref()
@@ -231,14 +230,6 @@ impl Server {
         shared.following.remember(is_half);
         let listens = !matches!(mode, Mode::Offline);
         let has_background_threads = listens && !matches!(mode, Mode::Private);
-        if !listens {
-            // A replica set's first snapshot precedes the choice of its feature level, so it must
-            // not be incremental.
-            shared
-                .definitions()
-                .shared_level()
-                .set(shards::wal::FeatureLevel::V4);
-        }
         let idle_shard = if let Mode::Member(setup) = mode {
             Some(setup.attach(&shared)?)
         } else {

@@ -7,7 +7,7 @@ use std::sync::atomic::AtomicU8;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::{Arc, LazyLock};
 use store::layout::{Layout, Target, store_name};
-use store::{Error, FeatureLevel, Result, SharedLevel};
+use store::{Error, Result};
 use wire::Args;
 use wire::slot::Slot;
 
@@ -56,16 +56,15 @@ impl StoreCounts {
 #[derive(Clone, Default)]
 pub struct Layouts {
     counts: Option<StoreCounts>,
-    /// `None` on a server without a coordinator.
-    level: Option<SharedLevel>,
+    has_coordinator: bool,
 }
 
 impl Layouts {
     /// A server's layouts. Namespaces get stores of their own only if it `has_coordinator`.
-    pub fn new(counts: &StoreCounts, level: &SharedLevel, has_coordinator: bool) -> Layouts {
+    pub fn new(counts: &StoreCounts, has_coordinator: bool) -> Layouts {
         Layouts {
             counts: Some(counts.clone()),
-            level: has_coordinator.then(|| level.clone()),
+            has_coordinator,
         }
     }
 
@@ -87,7 +86,7 @@ impl Layouts {
         db: Db,
         slot: Slot,
     ) -> Result<Vec<u8>> {
-        let may_have_changed = self.level.is_some() && command.depends_on_layout();
+        let may_have_changed = self.has_coordinator && command.depends_on_layout();
         let name = self
             .name(command, args, db)?
             .filter(|name| !may_have_changed || Slot::of(name) == slot);
@@ -110,10 +109,6 @@ impl Layouts {
             return Ok(Some(root()));
         };
         let count = self.counts.as_ref().map_or(0, |counts| counts.get(db));
-        let can_claim = self
-            .level
-            .as_ref()
-            .is_some_and(|level| level.get() >= FeatureLevel::V4);
         // The first store of database 0 would be in the root store's partition anyway.
         Ok(
             match locate(
@@ -121,7 +116,7 @@ impl Layouts {
                 args,
                 Layout {
                     count,
-                    can_claim,
+                    can_claim: self.has_coordinator,
                     claims_by_default: db != Db(0),
                 },
             )? {

@@ -5,8 +5,7 @@ use crate::ConfigError;
 use crate::settings::Settings;
 use replication::{MEMBERS_MAX, NodeInfo, REGION_TAG, STALENESS_KEY, check_region};
 
-/// The priority that a region has over the next in `leader-region`. Leaders of older releases honor
-/// it too.
+/// The priority that a region has over the next in `leader-region`.
 const PRIORITY_STEP: u32 = 1_000_000;
 const STALENESS_MS_MIN: u128 = 50;
 

@@ -172,21 +172,9 @@ impl ShardSnapshot {
     /// `None` unless the snapshot is incremental.
     async fn linker(&self) -> Option<Linker> {
         let inspect = |state: &mut ShardState<'_>| {
-            Some((
-                SpillLog::of(state.shard)?,
-                state.shard.feature_level(),
-                state.settings.spills_all,
-            ))
+            Some((SpillLog::of(state.shard)?, state.settings.spills_all))
         };
-        let (log, level, spills_all) = self.ctx.with_shard(inspect).await?;
-        if level < FeatureLevel::V5 {
-            if self.stream.core == 0 && self.server.is_member() {
-                tracing::info!(
-                    "snapshots copy all cold data until `corewheel cluster finalize-upgrade`"
-                );
-            }
-            return None;
-        }
+        let (log, spills_all) = self.ctx.with_shard(inspect).await?;
         let verifies_all = self.snapshots().is_rewrite()
             || self
                 .server

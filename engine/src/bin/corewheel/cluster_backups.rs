@@ -16,18 +16,11 @@ pub(crate) fn enable(shared: &SharedState, settings: &Settings) {
     let Some((store, dir)) = store.zip(settings.dir.clone()) else {
         return;
     };
-    let address = store.clone();
-    shared
-        .groups
-        .backups
-        .set_manifest_writer(Arc::new(move |groups, point| {
-            write_manifest(&address, groups, Some(point))
-        }));
     shared
         .groups
         .backups
         .set_runner(Arc::new(move |step| match step {
             BackupStep::Group(name) => back_up_group(&dir, &store, &name),
-            BackupStep::Manifest(groups) => write_manifest(&store, groups, None),
+            BackupStep::Manifest(groups, point) => write_manifest(&store, groups, point),
         }));
 }

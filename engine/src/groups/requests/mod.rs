@@ -280,27 +280,6 @@ impl<K: Kernel> Context<'_, K> {
                     .install_update(term, group, update)
                     .map(Response::After);
             }
-            Control::Backup { epoch, .. }
-                if self
-                    .node
-                    .groups()
-                    .view()
-                    .is_none_or(|view| view.map.epoch != epoch) =>
-            {
-                return Err(CallError::Refused(
-                    "the cluster map changed during the backup; try again".to_owned(),
-                ));
-            }
-            Control::Backup { job, step, .. } => {
-                return encoded(
-                    self.node
-                        .groups()
-                        .backups
-                        .poll(job, step.into())
-                        .map_err(CallError::Refused),
-                )
-                .map(Response::AfterCommit);
-            }
         }
         Ok(Response::Handled)
     }

@@ -16,7 +16,7 @@ use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::Command;
 
-/// A manifest without a restore point has version 1, which older releases can read.
+/// Version 1, which clusters at feature level 3 wrote, has no restore point.
 const VERSION: u32 = 2;
 /// The maximum time between a backup's cutoff and the linking of its files.
 const LINK_MS_MAX: u64 = 10_000;
@@ -35,12 +35,12 @@ pub(super) struct Manifest {
 pub fn write_manifest(
     store: &str,
     groups: Vec<(String, String)>,
-    point: Option<RestorePoint>,
+    point: RestorePoint,
 ) -> Result<String, String> {
     Manifest {
-        version: if point.is_some() { VERSION } else { 1 },
+        version: VERSION,
         groups,
-        point,
+        point: Some(point),
     }
     .write(store)
     .map_err(|error| error.to_string())
