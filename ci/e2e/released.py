@@ -177,7 +177,9 @@ def check_services(archive: Path, scratch: Path) -> None:
 def check_features(archive: Path, scratch: Path) -> None:
     """Opens the released files, then a new snapshot. ci/sql/released_data.py runs the queries."""
     expected = unpack(archive, scratch)
-    commands = expected["commands"]
+    # These end with an invalidation, so they run only once. The other replies show its effect.
+    once = {command: reply for command, reply in expected["commands"].items() if command.startswith("CACHE.")}
+    commands = {command: reply for command, reply in expected["commands"].items() if command not in once}
     directory = scratch / "standalone"
     run("check", directory)
     # With the released flags alone, timing decides whether the sampled values are among the cold ones.
@@ -186,9 +188,9 @@ def check_features(archive: Path, scratch: Path) -> None:
         with durable_server(directory, cores, *flags) as server, server.client(timeout=60) as client:
             wait_loaded(server)
             wait_for("cold values", partial(spill_count, client, "spill_entries"))
+            assert has_replies(server, once)
+            once = {}
             wait_for("the features' data", partial(has_replies, server, commands))
-            # An invalidation finds its keys only once. The replies after it show that they stay deleted.
-            commands = {command: reply for command, reply in commands.items() if not command.startswith("CACHE.INVALIDATE")}
             if spill_all == "yes":
                 wait_for("replies from the disk", partial(has_cold_replies, server, commands))
             assert client.call("SAVE") == b"OK"

@@ -105,7 +105,9 @@ def sharded(old: Release, new: Release) -> None:
 
 def asynchronous_group(old: Release, new: Release) -> None:
     """Each release streams to the other, and has the other as its witness."""
-    with async_group(str(old.server)) as group, under_load(group.call) as load:
+    # Such a group runs no services.
+    workload = [step for step in WORKLOAD if not step[0].startswith(("KV.", "JOB."))]
+    with async_group(str(old.server)) as group, under_load(group.call, workload) as load:
         *copies, witness = group.nodes
         for release in (new, old):
             for node in copies:
