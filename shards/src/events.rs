@@ -315,7 +315,7 @@ pub fn name_touches<'a>(
         }
     }
     let Some((command, args)) = by else { return };
-    let properties = command.properties();
+    let properties = &command.properties;
     outcomes.sort_by_key(|outcome| match properties.transfer {
         // Emit the source before the destination, whichever changed first.
         Transfer::Rename | Transfer::Member => outcome.key != args.get(1),

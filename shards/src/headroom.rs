@@ -100,7 +100,7 @@ impl Write<'_> {
             .iter()
             .flatten()
             .all(|spec| spec.access.has(KeyAccess::Insert));
-        self.command.properties().has(Attribute::Appends)
+        self.command.properties.has(Attribute::Appends)
             || (inserts && self.command.categories_own.has(Category::List))
     }
 }
@@ -171,7 +171,7 @@ impl Shard {
         Write { command, args, db }: Write<'_>,
         now: u64,
     ) -> Result<(), &'static [u8]> {
-        let properties = command.properties();
+        let properties = &command.properties;
         let mut new_bytes = properties.padded_bytes(args) as usize;
         if let Some(copied_bytes) = properties.copied_bytes {
             // Counting the copies evaluates a path a second time, which is needed only if a

@@ -229,7 +229,7 @@ impl Shard {
         let mut spans = Vec::new();
         let args = encoded_args.spans(&mut spans);
         let (command, _) = command_of(args)?;
-        match command.properties().action {
+        match command.properties.action {
             Action::Keyspace(KeyspaceAction::Flush) => self.clear_partitions(entry.db, partitions),
             Action::Keyspace(KeyspaceAction::FlushAll) => {
                 (0..self.db_count()).for_each(|db| self.clear_partitions(Db(db), partitions))

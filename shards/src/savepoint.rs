@@ -19,7 +19,7 @@ impl Savepoint {
     pub fn must_prepare(command: &Command) -> bool {
         command.flags.has(Flags::WRITE)
             || (command.flags.has(Flags::READONLY) && command.flags.has(Flags::MAY_REPLICATE))
-            || command.properties().has(Attribute::UsesFillLease)
+            || command.properties.has(Attribute::UsesFillLease)
     }
 
     /// Call before each command. Returns `false` if it cannot be rolled back because it changes
@@ -55,7 +55,7 @@ impl Savepoint {
         let Ok(target_db) = validate::target_db(command, args, shard.db_count()) else {
             return true;
         };
-        let properties = command.properties();
+        let properties = &command.properties;
         let overwritten = |record: Record<'_>| match properties.overwritten_in_filter {
             Some(ranges) if Type::of(record) == Type::Bloom => Some(ranges(args, record.value())),
             _ => (properties.overwritten_ranges)(args),
@@ -77,7 +77,7 @@ impl Savepoint {
             let found = shard.peek_metadata(db, &shard.key(key), now);
             found.is_some_and(|found| found.is_large)
         };
-        let moves_away = command.properties().transfer == Transfer::Rename
+        let moves_away = command.properties.transfer == Transfer::Rename
             && !is_owned(args.get(2))
             && is_large(args.get(1));
         command.spread != Spread::Everywhere && !moves_away

@@ -7,7 +7,7 @@ use base::request::Request;
 use config::settings::Settings;
 use netio::Kernel;
 use shards::acl::Permissions;
-use shards::command::{COMMANDS_BY_NUMBER, Resolved, categories, errors, resolve};
+use shards::command::{COMMANDS_BY_NUMBER, Category, Resolved, errors, resolve};
 use shards::number;
 use wire::{Args, Reply};
 
@@ -399,18 +399,20 @@ pub(super) fn cat<K: Kernel>(
     let mut reply = Reply::new(out, request.proto);
     match args.len() {
         2 => {
-            reply.array(categories::names().count());
-            categories::names().for_each(|category| reply.bulk(category.as_bytes()));
+            reply.array(Category::ALL.len());
+            for category in Category::ALL {
+                reply.bulk(category.name().as_bytes());
+            }
         }
         3 => {
-            let Some(category) = categories::find(args.get(2)) else {
+            let Some(category) = Category::named(args.get(2)) else {
                 let name = &args.get(2)[..args.get(2).len().min(128)];
                 return reply.error_bytes(&[b"ERR Unknown category '", name, b"'"].concat());
             };
             let listed = || {
                 COMMANDS_BY_NUMBER
                     .iter()
-                    .filter(|command| categories::contains(category, command))
+                    .filter(|command| command.categories_all().has(category))
             };
             reply.array(listed().count());
             listed().for_each(|command| reply.bulk(command.full_name.as_bytes()));

@@ -252,7 +252,7 @@ fn logged_keys(
     let mut ranges = ServiceCommand::of(command)
         .map(|service| service.accesses(args))
         .unwrap_or_default();
-    if command.properties().has(Attribute::ReadsIndex)
+    if command.properties.has(Attribute::ReadsIndex)
         && let Some(schema) = shared.catalog.get().resolve(
             request.db,
             args.get(1 + usize::from(container_of(request.command).is_some())),
@@ -265,7 +265,7 @@ fn logged_keys(
                 .map(|prefix| (KeyRange::prefix(prefix), Access::Read)),
         );
     }
-    if command.properties().action == Action::ReadSink {
+    if command.properties.action == Action::ReadSink {
         ranges.extend(
             shared
                 .catalog

@@ -110,7 +110,7 @@ impl Executor {
         if self.granted && !command.flags.has(Flags::AMPLIFIES) {
             return false;
         }
-        let properties = command.properties();
+        let properties = &command.properties;
         // The handler has an error of its own for this.
         if properties.padded_bytes(args) > STRING_BYTES_MAX as u64 {
             return false;

@@ -31,7 +31,7 @@ struct TtlRuleKey {
 
 /// About the most that a command adds, unless it copies stored data.
 fn written_bytes(command: &Command, args: Args<'_>) -> usize {
-    let padded_bytes = command.properties().padded_bytes(args) as usize;
+    let padded_bytes = command.properties.padded_bytes(args) as usize;
     args.size_bytes().max(padded_bytes.min(STRING_BYTES_MAX))
 }
 
@@ -60,7 +60,7 @@ impl Executor {
                 self.shard.sync_headroom(Some(db));
             }
             if !ruled.is_empty() {
-                self.apply_ttl_rules(&ruled, job, command.properties().has(Attribute::Persists));
+                self.apply_ttl_rules(&ruled, job, command.properties.has(Attribute::Persists));
             }
         }
     }
@@ -200,7 +200,7 @@ impl Executor {
         for request in requests {
             let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
             let args = request.args();
-            if command.properties().transfer == Transfer::Rename {
+            if command.properties.transfer == Transfer::Rename {
                 renamed
                     .entry((request.db, args.get(1)))
                     .or_default()
@@ -279,7 +279,7 @@ impl Executor {
         let bytes_max = write_bytes_max(self.settings.namespaces.get(db)?);
         let is_too_large =
             command
-                .properties()
+                .properties
                 .stores_more_than(bytes_max, &self.shard, args, db, now);
         if !is_too_large || allocation_of(command, args) != Allocation::Full {
             return None;
@@ -346,7 +346,7 @@ impl Executor {
             return true;
         }
         // A string can grow beyond the size of the arguments.
-        let properties = command.properties();
+        let properties = &command.properties;
         let appended = if properties.has(Attribute::Memcached) {
             shards::memcached::appended(args)
         } else {

@@ -19,7 +19,7 @@ pub(crate) fn adds(command: &Command) -> bool {
 /// Whether a command adds to one key or namespace only what it takes from another.
 pub(crate) fn moves_data(command: &Command) -> bool {
     matches!(
-        command.properties().transfer,
+        command.properties.transfer,
         Transfer::ToDatabase | Transfer::Member
     )
 }
@@ -27,6 +27,6 @@ pub(crate) fn moves_data(command: &Command) -> bool {
 /// Like [`adds`], for a core that holds only these of the command's keys.
 pub(crate) fn adds_to(command: &Command, args: Args<'_>, keys: &[DbKey]) -> bool {
     (adds(command) || command.flags.has(Flags::MAY_GROW))
-        && (command.properties().transfer != Transfer::Member
+        && (command.properties.transfer != Transfer::Member
             || keys.iter().any(|(_, key)| **key == *args.get(2)))
 }

@@ -24,7 +24,7 @@ impl Access {
     pub(super) fn of(request: &Request) -> Access {
         let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
         let args = request.args();
-        let writes = match command.properties().action {
+        let writes = match command.properties.action {
             Action::SetConfig | Action::GatewayConfig => sets_replicated_setting(request),
             Action::Debug => {
                 args.len() > 1 && is_any(args.get(1), &["loadaof", "populate", "reload"])
@@ -37,7 +37,7 @@ impl Access {
     /// The most that a command needs with any arguments.
     pub(crate) fn at_most(command: &Command) -> Access {
         let flags = command.flags;
-        let properties = command.properties();
+        let properties = &command.properties;
         let uses_data = matches!(command.handler, Handler::Shard(_))
             || matches!(properties.action, Action::RunScript(_));
         if flags.has(Flags::WRITE)

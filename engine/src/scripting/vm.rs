@@ -68,7 +68,7 @@ impl Vm {
             return Ok((Named::Function(function), key_count));
         }
         let key_count = key_count?;
-        let script = if command.properties().action == Action::RunScript(ScriptSource::Digest) {
+        let script = if command.properties.action == Action::RunScript(ScriptSource::Digest) {
             self.apply_flushes(cache);
             match self.runtime.find(name) {
                 Some(script) => script,
@@ -170,7 +170,7 @@ pub(crate) fn declared_flags(
                 ..function.flags()
             })
             .unwrap_or_default()
-    } else if command.properties().action == Action::RunScript(ScriptSource::Digest) {
+    } else if command.properties.action == Action::RunScript(ScriptSource::Digest) {
         // Try this core's scripts first, because the shared cache takes a lock.
         let known = vm
             .and_then(|vm| vm.runtime.find(name))

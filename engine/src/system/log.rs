@@ -185,7 +185,7 @@ impl Context<'_> {
 /// rejected, except for the gateway's health checks. Those share connections with HTTP requests,
 /// which therefore wait only if recovery `is_short`.
 pub(crate) fn waits_for_users(command: &Command, is_gateway: bool, is_short: bool) -> bool {
-    let properties = command.properties();
+    let properties = &command.properties;
     match properties.action {
         properties::Action::GatewayConfig => true,
         properties::Action::GatewayIdentity => is_short,

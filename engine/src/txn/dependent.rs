@@ -172,7 +172,7 @@ fn element_edit(request: &Request, key: &[u8], reply: &[u8]) -> Option<Request> 
     let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
     let args = request.args();
     let is_source = key == args.get(1);
-    if command.properties().transfer == Transfer::Member {
+    if command.properties.transfer == Transfer::Member {
         let name = if is_source { b"SREM" } else { b"SADD" };
         return Some(replaced_by(request, &[name, key, args.get(3)]));
     }

@@ -156,7 +156,7 @@ fn multi_key_commands_cost_the_same_across_shards() {
         .iter()
         .filter(|command| !matches!(command.spread, Spread::Single | Spread::Everywhere))
         // RESP cannot reach these. They are split like `MGET`.
-        .filter(|command| !command.properties().has(Attribute::Memcached))
+        .filter(|command| !command.properties.has(Attribute::Memcached))
     {
         assert!(
             lines(CHEAP).any(|line| line.starts_with(&format!("{} ", command.name.to_uppercase()))),

@@ -5,7 +5,7 @@ use config::catalog::descriptions;
 use config::namespaces::FIELDS;
 use config::redis_conf::directives::{UNSUPPORTED, without_effect};
 use config::settings::OLD_NAMES;
-use shards::command::{COMMANDS_BY_NUMBER, categories};
+use shards::command::{COMMANDS_BY_NUMBER, Category};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
@@ -74,7 +74,7 @@ fn commands_page_is_current() {
         let row = [
             code(usage.trim_end()),
             command.summary.to_owned(),
-            code_list(categories::of(command)),
+            code_list(command.categories_all().iter().map(Category::name)),
         ];
         groups
             .entry(command.group)

@@ -471,7 +471,7 @@ fn lookup_of(args: Args<'_>) -> Option<&'static str> {
 /// Locates a command's channel arguments: the first index, whether there is only one, and whether
 /// they are patterns. Unsubscribing needs no permission.
 fn channels_of(command: &Command) -> Option<(usize, bool, bool)> {
-    match command.properties().action {
+    match command.properties.action {
         Action::Publish { .. } => Some((1, true, false)),
         Action::Subscribe { to_patterns } => Some((1, false, to_patterns)),
         _ => None,
@@ -480,7 +480,7 @@ fn channels_of(command: &Command) -> Option<(usize, bool, bool)> {
 
 /// The argument index of the key prefix, for a command that deletes keys by prefix.
 fn prefix_of(command: &Command) -> Option<usize> {
-    (command.properties().action == Action::Namespace(NamespaceAction::Erase)).then_some(3)
+    (command.properties.action == Action::Namespace(NamespaceAction::Erase)).then_some(3)
 }
 
 #[cfg(test)]

@@ -42,7 +42,7 @@ impl Reach {
             Reach::Named(index) => !find(args.get(index)).is_some_and(|db| allowed.contains(db)),
             Reach::All => true,
         };
-        if let Some(databases) = command.properties().databases {
+        if let Some(databases) = command.properties.databases {
             return databases(args, db).into_iter().find(is_forbidden);
         }
         let uses_keys =

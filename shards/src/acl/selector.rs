@@ -11,7 +11,7 @@ use super::{
 use crate::Db;
 use crate::command::spec::KeyAccesses;
 use crate::command::table::{COMMAND_COUNT, COMMANDS_BY_NUMBER, find_full};
-use crate::command::{Flags, KeyAccess, categories, keys_with_access};
+use crate::command::{Category, Flags, KeyAccess, keys_with_access};
 use crate::glob;
 use crate::stores::{self, KeyRange, ServiceCommand};
 use std::collections::{BTreeMap, BTreeSet};
@@ -182,10 +182,10 @@ impl Selector {
     }
 
     fn put_category(&mut self, name: &[u8], allow: bool) -> Result<(), BadRule> {
-        let category = categories::find(name).ok_or(UNKNOWN_COMMAND)?;
+        let category = Category::named(name).ok_or(UNKNOWN_COMMAND)?;
         self.record_rule(&format!("@{}", category.name()), allow);
         for (number, command) in COMMANDS_BY_NUMBER.iter().enumerate() {
-            if categories::contains(category, command) {
+            if command.categories_all().has(category) {
                 self.put(number as u16, allow);
             }
         }

@@ -31,7 +31,7 @@ impl Shard {
     #[cold]
     pub fn overtake_fills(&mut self, command: &Command, args: Args<'_>, db: Db) {
         // A fill that is refused must not end the lease of another client.
-        if command.properties().has(Attribute::UsesFillLease) {
+        if command.properties.has(Attribute::UsesFillLease) {
             return;
         }
         for (db, key) in written_keys(command, args, db) {

@@ -1,5 +1,6 @@
 //! The writes that a namespace with links, counters or sinks refuses.
 
+use super::Category;
 use super::changes::{other_db, written_keys};
 use super::properties::{Action, Attribute, KeyspaceAction};
 use super::{Category, Command, Flags, KeyAccess, Spread};
@@ -34,7 +35,7 @@ const NOT_FOR_COUNTERS: &str = "cannot merge on a counter key; use INCR, INCRBY,
 
 /// Whether a command flushes or swaps `db`.
 pub(super) fn replaces(command: &Command, args: Args<'_>, selected: Db, db: Db) -> bool {
-    match command.properties().action {
+    match command.properties.action {
         Action::Keyspace(KeyspaceAction::Flush) => db == selected,
         Action::Keyspace(KeyspaceAction::FlushAll) => true,
         Action::Keyspace(KeyspaceAction::Swap) => args
@@ -77,7 +78,7 @@ fn reason(
     if is_linked(definitions, db) {
         if command.flags.has_any(Flags::SERVICE | Flags::BLOCKING)
             || command.categories_own.has(Category::Stream)
-            || command.properties().has(Attribute::Bloom)
+            || command.categories_own.has(Category::Bloom)
         {
             return Some(CANNOT_MERGE);
         }
@@ -113,8 +114,7 @@ fn reason_for_key(definition: &Definition, command: &Command, key: &[u8]) -> Opt
         let may_create = command.flags.has_any(Flags::DENYOOM | Flags::MAY_GROW);
         return may_create.then_some(KEY_TOO_LONG);
     }
-    let is_refused =
-        definition.is_counter(key) && !command.properties().has(Attribute::ForCounters);
+    let is_refused = definition.is_counter(key) && !command.properties.has(Attribute::ForCounters);
     is_refused.then_some(NOT_FOR_COUNTERS)
 }
 
@@ -131,7 +131,7 @@ fn outgrows_limit(
     bytes_max: usize,
     old_bytes: impl FnOnce() -> usize,
 ) -> bool {
-    let properties = command.properties();
+    let properties = &command.properties;
     let padded_bytes = properties.padded_bytes(args);
     if padded_bytes > 0 {
         return padded_bytes > bytes_max as u64;

@@ -107,7 +107,7 @@ pub fn other_db(command: &Command, args: Args<'_>) -> Option<Db> {
 /// The keys that a request in `db` may write, each with its database.
 pub fn written_keys<'a>(command: &Command, args: Args<'a>, db: Db) -> Vec<(Db, &'a [u8])> {
     let other = other_db(command, args);
-    if command.properties().transfer == Transfer::ToDatabase {
+    if command.properties.transfer == Transfer::ToDatabase {
         return std::iter::once(db)
             .chain(other)
             .map(|db| (db, args.get(1)))
@@ -147,7 +147,7 @@ pub fn written_keys<'a>(command: &Command, args: Args<'a>, db: Db) -> Vec<(Db, &
 /// key does not create it.
 pub fn created_keys<'a>(command: &Command, args: Args<'a>, db: Db) -> Vec<(Db, &'a [u8])> {
     let mut keys = written_keys(command, args, db);
-    match command.properties().transfer {
+    match command.properties.transfer {
         Transfer::Member => keys.retain(|(_, key)| *key == args.get(2)),
         Transfer::ToDatabase => keys.retain(|(of, _)| *of != db),
         _ => {}

@@ -23,7 +23,7 @@ impl Shard {
     #[inline(never)]
     fn restore_keys_of(&mut self, command: &Command, args: Args<'_>, db: Db, now: u64) {
         // A gathering read has no use for a collection.
-        if command.spread == Spread::Gather || !(command.properties().uses_value)(args) {
+        if command.spread == Spread::Gather || !(command.properties.uses_value)(args) {
             return;
         }
         let bytes_min = match command.flags.has(Flags::WRITE) {
@@ -39,7 +39,7 @@ impl Shard {
     /// reads.
     #[inline(never)]
     pub fn awaits_disk(&self, command: &Command, args: Args<'_>, db: Db, reader: Reader) -> bool {
-        let uses_value = (command.properties().uses_value)(args);
+        let uses_value = (command.properties.uses_value)(args);
         let writes = command.flags.has(Flags::WRITE);
         // A write that uses a value may bring it back to memory.
         let may_grow = writes && (uses_value || command.flags.has(Flags::DENYOOM));
@@ -62,7 +62,7 @@ impl Shard {
         // A gathering read evicts as it goes, so that it never holds all of its values.
         if !self.residency().evicts_damaged()
             || command.spread == Spread::Gather
-            || !(command.properties().uses_value)(args)
+            || !(command.properties.uses_value)(args)
         {
             return;
         }

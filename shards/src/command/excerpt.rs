@@ -35,7 +35,7 @@ impl Shard {
             .any(|of| command.categories_own.has(of));
         let Properties {
             transfer, inputs, ..
-        } = *command.properties();
+        } = command.properties;
         let takes_any_type = matches!(transfer, Transfer::Copy | Transfer::Rename)
             || inputs == Inputs::FirstAndPatterns;
         let content = match (transfer, found.kind()) {
@@ -99,7 +99,7 @@ impl Shard {
 /// Whether the command uses the key's value, as opposed to replacing it or testing its existence.
 fn reads_value(command: &Command, args: Args<'_>, key: &[u8]) -> bool {
     let mut keys = keys_of(command, args).map(|index| args.get(index));
-    match command.properties().inputs {
+    match command.properties.inputs {
         _ if command.spread == Spread::First => false,
         Inputs::All => true,
         Inputs::None => false,

@@ -6,7 +6,7 @@
 use super::spec::{Command, Flags, KeyAccess, KeyAccesses, KeySpec, Keys};
 use super::syntax::{self, Argument, ArgumentKind};
 use super::table::{self, COMMANDS};
-use super::{categories, keys_of};
+use super::{Category, keys_of};
 use crate::glob;
 use crate::number;
 use wire::{Args, Reply};
@@ -61,10 +61,10 @@ pub fn list(args: Args<'_>, reply: &mut Reply<'_>) {
         2 => with_subcommands().collect(),
         5 if is(2, "filterby") && is(3, "module") => Vec::new(),
         5 if is(2, "filterby") && is(3, "aclcat") => {
-            let category = categories::find(args.get(4));
+            let category = Category::named(args.get(4));
             with_subcommands()
                 .filter(|command| {
-                    category.is_some_and(|category| categories::contains(category, command))
+                    category.is_some_and(|category| command.categories_all().has(category))
                 })
                 .collect()
         }
@@ -172,7 +172,7 @@ pub fn keys_with_access<'a>(
 
 /// The access flags of the key at `index`.
 fn access_at(command: &Command, args: Args<'_>, index: usize) -> KeyAccesses {
-    if let Some(key_access) = command.properties().key_access {
+    if let Some(key_access) = command.properties.key_access {
         return key_access(args);
     }
     let covering = command
@@ -202,8 +202,8 @@ fn write_info(command: &Command, reply: &mut Reply<'_>) {
     for position in [first, last, step] {
         reply.integer(i64::from(position));
     }
-    reply.set(categories::of(command).count());
-    for category in categories::of(command) {
+    reply.set(command.categories_all().iter().count());
+    for category in command.categories_all().iter().map(Category::name) {
         reply.status(&format!("@{category}"));
     }
     reply.set(command.tips.len());

@@ -33,7 +33,7 @@ fn needed_keys<'a>(
     args: Args<'a>,
     db: Db,
 ) -> impl Iterator<Item = (Db, &'a [u8])> {
-    let needs_keys = (command.properties().needs_keys)(args);
+    let needs_keys = (command.properties.needs_keys)(args);
     named_keys(command, args, db).filter(move |_| needs_keys)
 }
 
@@ -96,7 +96,7 @@ impl Shard {
         args: Args<'_>,
         db: Db,
     ) -> Option<&'static [u8]> {
-        if !self.fences().is_empty() && !command.properties().has(Attribute::PassesFences) {
+        if !self.fences().is_empty() && !command.properties.has(Attribute::PassesFences) {
             let error =
                 named_keys(command, args, db).find_map(|(db, key)| self.fence_error(db, key));
             if error.is_some() {
@@ -110,7 +110,7 @@ impl Shard {
             };
             return args.iter_from(2).any(may_match).then_some(SORT_PATTERN);
         }
-        let is_tagged = (command.properties().sets_tags)(args) && self.has_source(db, args.get(1));
+        let is_tagged = (command.properties.sets_tags)(args) && self.has_source(db, args.get(1));
         is_tagged.then_some(TAGS)
     }
 }

@@ -10,7 +10,6 @@ pub mod bits;
 pub mod blocking;
 mod bloom;
 pub mod cache;
-pub mod categories;
 pub mod change_rules;
 pub mod changes;
 mod cold_keys;

@@ -195,12 +195,8 @@ pub enum Attribute {
     DropsIndex,
     /// Allowed on a counter that regions share.
     ForCounters,
-    /// In the ACL category `@json`.
-    Json,
     /// Counts the union of HyperLogLogs, so each shard can merge its own keys first.
     CountsUnion,
-    /// In the ACL category `@bloom`.
-    Bloom,
     /// Takes, checks or ends the fill lease of its key.
     UsesFillLease,
     /// Handlers propagate the prefix of an item as this command, which Redis lacks.

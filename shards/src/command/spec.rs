@@ -5,6 +5,7 @@
 
 use super::Call;
 use super::blocking::{Limit, Patience};
+use super::properties::Properties;
 use crate::shard::{Kind, Shard};
 use std::ops::BitOr;
 
@@ -51,6 +52,8 @@ pub struct Command {
     /// Its human-readable argument syntax, in the grammar of [`super::syntax`]:
     /// `key value [NX | XX] [GET]`.
     pub syntax: &'static str,
+    /// What other subsystems need to know of it.
+    pub properties: Properties,
     /// Subcommands, empty for most.
     pub subcommands: &'static [Command],
 }
@@ -81,6 +84,7 @@ impl Command {
             since: "",
             group: "",
             syntax: "",
+            properties: Properties::DEFAULT,
             subcommands: &[],
         }
     }
@@ -604,11 +608,13 @@ pub enum Category {
     Connection,
     Transaction,
     Scripting,
+    Json,
+    Bloom,
 }
 
 impl Category {
     /// All categories, in Redis's order.
-    pub const ALL: [Category; 21] = {
+    pub const ALL: [Category; 23] = {
         use Category::*;
         [
             Keyspace,
@@ -632,6 +638,8 @@ impl Category {
             Connection,
             Transaction,
             Scripting,
+            Json,
+            Bloom,
         ]
     };
 
@@ -659,6 +667,8 @@ impl Category {
             Category::Connection => "connection",
             Category::Transaction => "transaction",
             Category::Scripting => "scripting",
+            Category::Json => "json",
+            Category::Bloom => "bloom",
         }
     }
 

@@ -82,15 +82,7 @@ const TOP_COUNT: usize = {
 };
 
 /// The number of commands, including subcommands.
-pub const COMMAND_COUNT: usize = {
-    // The released API listing has this expression verbatim, as the length of an array.
-    let (mut count, mut index) = (0, 0);
-    while index < TOP_COUNT {
-        count += 1 + COMMANDS_ORDERED[index].subcommands.len();
-        index += 1;
-    }
-    count
-};
+pub const COMMAND_COUNT: usize = TOP_COUNT + SUBCOMMAND_COUNT;
 const _: () = assert!(COMMAND_COUNT < u16::MAX as usize);
 
 /// The number of subcommands.
@@ -130,8 +122,8 @@ static ROWS: [Row; TOP_COUNT] = {
 
 /// The rows of all commands and subcommands, by number, with what they inherit. Only the compiler
 /// reads them.
-static ROWS_BY_NUMBER: [Row; TOP_COUNT + SUBCOMMAND_COUNT] = {
-    let mut all = [ROWS[0]; TOP_COUNT + SUBCOMMAND_COUNT];
+static ROWS_BY_NUMBER: [Row; COMMAND_COUNT] = {
+    let mut all = [ROWS[0]; COMMAND_COUNT];
     let mut index = 0;
     while index < TOP_COUNT {
         all[index] = ROWS[index];
@@ -168,19 +160,6 @@ static SUBCOMMANDS: [Command; SUBCOMMAND_COUNT] = {
     all
 };
 
-/// By command number. They are kept apart from [`Command`], which is a released type and cannot
-/// gain fields.
-static PROPERTIES: [Properties; COMMAND_COUNT] = {
-    let mut all = [Properties::DEFAULT; COMMAND_COUNT];
-    let mut number = 0;
-    while number < COMMAND_COUNT {
-        ROWS_BY_NUMBER[number].check();
-        all[number] = ROWS_BY_NUMBER[number].properties;
-        number += 1;
-    }
-    all
-};
-
 /// Every command, in alphabetical order. Its position here is its number; subcommands are numbered
 /// after all commands.
 pub static COMMANDS: &[Command] = &COMMANDS_ORDERED;
@@ -190,6 +169,7 @@ pub static COMMANDS_BY_NUMBER: [&Command; COMMAND_COUNT] = {
     let mut all = [&COMMANDS_ORDERED[0]; COMMAND_COUNT];
     let mut number = 0;
     while number < COMMAND_COUNT {
+        ROWS_BY_NUMBER[number].check();
         all[number] = if number < TOP_COUNT {
             &COMMANDS_ORDERED[number]
         } else {
@@ -216,35 +196,7 @@ static FIRST_SUBCOMMAND: [u16; TOP_COUNT] = {
 /// The properties of the command with this number.
 #[inline]
 pub fn properties_of(number: u16) -> &'static Properties {
-    &PROPERTIES[usize::from(number)]
-}
-
-impl Command {
-    /// The properties that its table row declares. O(1) for a reference into the table; a copy is
-    /// looked up by name.
-    #[inline]
-    pub fn properties(&self) -> &'static Properties {
-        self.index_in(&COMMANDS_ORDERED)
-            .map_or_else(|| self.find_properties(), |number| &PROPERTIES[number])
-    }
-
-    #[inline(never)]
-    fn find_properties(&self) -> &'static Properties {
-        match self.index_in(&SUBCOMMANDS) {
-            Some(index) => &PROPERTIES[TOP_COUNT + index],
-            None => find_full(self.full_name.as_bytes())
-                .map_or(&Properties::DEFAULT, |(number, _)| properties_of(number)),
-        }
-    }
-
-    /// Its index, if this reference points into `table`.
-    #[inline]
-    fn index_in(&self, table: &[Command]) -> Option<usize> {
-        let offset = std::ptr::from_ref(self)
-            .addr()
-            .wrapping_sub(table.as_ptr().addr());
-        (offset < size_of_val(table)).then(|| offset / size_of::<Command>())
-    }
+    &COMMANDS_BY_NUMBER[usize::from(number)].properties
 }
 
 /// The result of resolving a request's command.
@@ -755,7 +707,7 @@ mod tests {
             .filter(|command| matches!(command.handler, Handler::Shard(_)))
         {
             let name = command.full_name;
-            let properties = command.properties();
+            let properties = &command.properties;
             if is_released(name) {
                 assert_eq!(properties.level, FeatureLevel::OLDEST, "{name}");
             } else if command.flags.has(Flags::WRITE) {
@@ -930,25 +882,15 @@ mod tests {
     }
 
     #[test]
-    fn a_reference_a_copy_and_a_number_give_the_same_properties() {
-        for (number, command) in (0..).zip(COMMANDS_BY_NUMBER) {
-            let copy = *command;
-            assert!(
-                std::ptr::eq(command.properties(), properties_of(number)),
-                "{}",
-                command.full_name
-            );
-            assert!(
-                std::ptr::eq(copy.properties(), properties_of(number)),
-                "{}",
-                command.full_name
-            );
+    fn the_categories_of_modules_have_exactly_their_commands() {
+        use crate::command::Category;
+        for command in COMMANDS_BY_NUMBER {
+            for (category, prefix) in [(Category::Json, "json."), (Category::Bloom, "bf.")] {
+                let name = command.full_name;
+                let is_member = command.categories_all().has(category);
+                assert_eq!(is_member, name.starts_with(prefix), "{name}");
+            }
         }
-        assert!(
-            !Command::new("unknown", 1, Handler::Engine)
-                .properties()
-                .has(Attribute::Audited)
-        );
     }
 
     #[test]
@@ -957,7 +899,7 @@ mod tests {
             find_full(name.as_bytes())
                 .unwrap()
                 .1
-                .properties()
+                .properties
                 .has(attribute)
         };
         assert!(
@@ -1088,7 +1030,7 @@ mod tests {
                 }
             }
             assert!(
-                command.name != "help" || command.properties().has(Attribute::Report),
+                command.name != "help" || command.properties.has(Attribute::Report),
                 "{name}"
             );
             let categories = command.categories_all();

@@ -34,7 +34,7 @@ pub fn target_db(
     args: Args<'_>,
     db_count: u16,
 ) -> Result<Option<Db>, &'static str> {
-    match command.properties().transfer {
+    match command.properties.transfer {
         Transfer::ToDatabase => db_index(args.get(2), db_count).map(Some),
         Transfer::Copy => CopyOptions::parse(args, db_count).map(|options| options.db),
         _ => Ok(None),
@@ -46,7 +46,7 @@ pub fn target_db(
 /// # Errors
 /// If it is not an integer, is negative, or exceeds the number of remaining arguments.
 pub fn script_key_count(command: &Command, args: Args<'_>) -> Result<usize, &'static str> {
-    let is_function = command.properties().action == Action::RunScript(ScriptSource::Function);
+    let is_function = command.properties.action == Action::RunScript(ScriptSource::Function);
     let not_integer = if is_function {
         "ERR Bad number of keys provided"
     } else {

@@ -25,7 +25,7 @@ pub(super) fn loses_command(
     if !shard.residency().is_recovering() {
         return false;
     }
-    let properties = command.properties();
+    let properties = &command.properties;
     let uses_value = (properties.uses_value)(args);
     let names = || keys_of(command, args).map(|index| args.get(index));
     if uses_value {

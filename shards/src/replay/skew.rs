@@ -162,7 +162,7 @@ impl StreamReplay {
         let is_exact = self.clock_ms.is_some_and(|previous| previous != now);
         if is_exact
             || shard.len_with_deadline(db) + shard.len_with_field_deadlines(db) == 0
-            || (command.properties().ignores_old_value)(args)
+            || (command.properties.ignores_old_value)(args)
         {
             return Vec::new();
         }
@@ -215,7 +215,7 @@ fn retry_before_expiry(
 /// Retries a command that can only have succeeded if its key, which is about to expire, was already
 /// gone.
 fn retry_after_expiry(shard: &mut Shard, logged: &mut LoggedCommand<'_>, now: u64) -> bool {
-    let needs_absence = (logged.command.properties().requires_absence)(logged.args)
+    let needs_absence = (logged.command.properties.requires_absence)(logged.args)
         || (Code::of_reply(logged.reply) == Some(Code::WrongType)
             && keys_of(logged.command, logged.args).count() == 1);
     let expires_soon = shard

@@ -119,7 +119,7 @@ impl<K: Kernel> Rules<'_, K> {
     /// Whether the command exists, and the caller may use it.
     fn permission_error(&mut self) -> Option<Vec<u8>> {
         let flags = self.command.flags;
-        let action = self.command.properties().action;
+        let action = self.command.properties.action;
         let args = self.request.args();
         match self.source {
             Source::Client {
@@ -213,7 +213,7 @@ impl<K: Kernel> Rules<'_, K> {
         if core.is_loading() && !command.flags.has(Flags::LOADING) {
             return error("LOADING Corewheel is loading the dataset in memory");
         }
-        if self.has_mode(Modes::CONFINED) && !command.properties().has(Attribute::ForSubscribers) {
+        if self.has_mode(Modes::CONFINED) && !command.properties.has(Attribute::ForSubscribers) {
             return error(&format!(
                 "ERR Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / \
                  RESET are allowed in this context",

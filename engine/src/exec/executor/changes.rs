@@ -74,7 +74,7 @@ impl Executor {
     /// not by the primary's.
     #[cold]
     pub(super) fn revive_keys(&mut self, job: &Job<'_>, command: &Command) {
-        let properties = command.properties();
+        let properties = &command.properties;
         if !properties.has(Attribute::OverwritesKeys) {
             for index in keys_of(command, job.args) {
                 self.revive(job.db, job.args.get(index), job.now);

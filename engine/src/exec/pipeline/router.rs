@@ -224,7 +224,7 @@ impl<'a> Router<'a> {
             parsed_request.route =
                 match (self.placement.core_count(), command.flags.has(Flags::WRITE)) {
                     // On one core too, because that runs a long listing in slices.
-                    _ if command.properties().action == Action::Keyspace(KeyspaceAction::List)
+                    _ if command.properties.action == Action::Keyspace(KeyspaceAction::List)
                         && shard.len(parsed_request.db) > KEYS_SLICE =>
                     {
                         Route::Everywhere

@@ -295,7 +295,7 @@ impl Effects {
             now,
             ..
         } = *change;
-        match command.properties().form {
+        match command.properties.form {
             Form::Verbatim => self.emit_verbatim(change),
             Form::Change
                 if command.spread == Spread::Single && self.note_known(shard, db, &key, now) =>
@@ -321,7 +321,7 @@ impl Effects {
             .commands()
             .map(|args| (change.db, key_of(args)))
             .collect();
-        let properties_of = |args: &Args<'_>| Some(find(args.get(0))?.1.properties());
+        let properties_of = |args: &Args<'_>| Some(find(args.get(0))?.1.properties);
         let sets_item_prefix = |args: Args<'_>| {
             properties_of(&args).is_some_and(|of| of.has(Attribute::SetsItemPrefix))
         };
@@ -518,7 +518,7 @@ impl Effects {
         put_args(change.args, &mut chunk.bytes);
         self.push(Piece::Everywhere {
             joint: self.txn.map(|(txn, _)| txn),
-            swaps: change.command.properties().action == Action::Keyspace(KeyspaceAction::Swap),
+            swaps: change.command.properties.action == Action::Keyspace(KeyspaceAction::Swap),
             chunk,
         });
     }

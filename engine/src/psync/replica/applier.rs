@@ -215,7 +215,7 @@ impl Applier {
                 .to_ascii_uppercase();
                 let code = wire::error::split(why).0;
                 let why = format!("{code} {}", UserData(why[code.len()..].trim_start()));
-                let action = find(name.as_bytes()).map(|(_, command)| command.properties().action);
+                let action = find(name.as_bytes()).map(|(_, command)| command.properties.action);
                 let changes_databases = matches!(
                     action,
                     Some(Action::Select | Action::Keyspace(KeyspaceAction::Swap))

@@ -55,8 +55,7 @@ impl ReadRestriction {
     pub(crate) fn hides(self, command: &Command) -> bool {
         match self {
             ReadRestriction::Half => {
-                !command.flags.has(Flags::LOADING)
-                    && command.properties().action != Action::ReplicaOf
+                !command.flags.has(Flags::LOADING) && command.properties.action != Action::ReplicaOf
             }
             ReadRestriction::Stale => !command.flags.has(Flags::STALE),
             ReadRestriction::Gated => false,

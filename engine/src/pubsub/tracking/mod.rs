@@ -108,7 +108,7 @@ impl TrackingOptions {
     /// Call when a command starts. A `CLIENT CACHING` choice lasts for one command, or until `EXEC`
     /// in a transaction.
     pub(crate) fn begin(&mut self, command: &Command, in_multi: bool) {
-        if !in_multi && !command.properties().has(Attribute::KeepsCachingChoice) {
+        if !in_multi && !command.properties.has(Attribute::KeepsCachingChoice) {
             self.now = self.next.take();
         }
     }
@@ -158,7 +158,7 @@ fn split_read(requests: &[Request], counts: impl Fn(&Command) -> bool) -> [Vec<B
             }
         }
         let writes = command.flags.has(Flags::WRITE);
-        is_all_changed |= matches!(command.properties().action, Action::RunScript(_))
+        is_all_changed |= matches!(command.properties.action, Action::RunScript(_))
             || writes && command.spread == Spread::Everywhere;
         if writes {
             changed.extend(keys());

@@ -209,7 +209,7 @@ fn may_ignore_redirects(conn: &Connection) -> bool {
         .map(|number| COMMANDS_BY_NUMBER[usize::from(number)])
         .is_some_and(|command| {
             !is_exempt
-                && !command.properties().has(Attribute::Discovery)
+                && !command.properties.has(Attribute::Discovery)
                 && ServiceCommand::of(command).is_none()
         })
 }

@@ -194,7 +194,7 @@ impl Clients {
         let multi = conn.multi.as_mut().expect("MULTI mode implies MULTI state");
         // It would run after the transaction's data commands, and so delete documents that were
         // written after it.
-        let drops_documents = command.properties().has(Attribute::DropsIndex)
+        let drops_documents = command.properties.has(Attribute::DropsIndex)
             && request
                 .args()
                 .iter_from(2)
@@ -244,7 +244,7 @@ impl Clients {
             return reply.raw(error);
         }
         let db = multi.db;
-        if command.properties().action == Action::Select
+        if command.properties.action == Action::Select
             && let Some(selected) = settings.resolve_db(request.args().get(1))
         {
             multi.db = selected;

@@ -131,7 +131,7 @@ fn is_splittable(command: &Command) -> bool {
     matches!(
         command.spread,
         Spread::Sum | Spread::Gather | Spread::Read | Spread::Each
-    ) || command.properties().has(Attribute::CountsUnion)
+    ) || command.properties.has(Attribute::CountsUnion)
 }
 
 impl SplitPlan {

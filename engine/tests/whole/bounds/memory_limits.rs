@@ -443,7 +443,7 @@ fn run_exempt_commands(limit: Limit, cores: u16) {
     let mut rng = Rng::new(u64::from(cores));
     // RESP cannot reach the commands of the memcached port.
     let is_tested = |command: &&Command| {
-        !UNTESTED.contains(&command.full_name) && !command.properties().has(Attribute::Memcached)
+        !UNTESTED.contains(&command.full_name) && !command.properties.has(Attribute::Memcached)
     };
     for command in write_commands().filter(is_tested) {
         let all = EXEMPT

@@ -3,14 +3,15 @@
 use super::presets::{FAST_READ, INSERT, READ, UPDATE};
 use super::row::{Group, Row};
 use crate::command::bloom;
-use crate::command::properties::{Attribute, Form};
+use crate::command::properties::Form;
+use crate::command::spec::Category;
 use crate::command::spec::Flags;
 use crate::command::spec::Handler::{self, Shard};
 use crate::events::{Classes, Events};
 
 pub(super) const GROUP: Group = Group {
     name: "bf",
-    categories: &[],
+    categories: &[Category::Bloom],
     rows: COMMANDS,
 };
 
@@ -76,7 +77,6 @@ const COMMANDS: &[Row] = &[
 
 const fn reads(name: &'static str, arity: i16, handler: Handler, complexity: &'static str) -> Row {
     Row::new(name, arity, handler)
-        .attributes(&[Attribute::Bloom])
         .about("8.0.0", complexity)
         .flags(FAST_READ)
         .key(1, READ)
@@ -85,7 +85,6 @@ const fn reads(name: &'static str, arity: i16, handler: Handler, complexity: &'s
 /// A few bytes of arguments can create a large layer, so the handlers admit that themselves.
 const fn writes(name: &'static str, arity: i16, handler: Handler, event: &'static str) -> Row {
     Row::new(name, arity, handler)
-        .attributes(&[Attribute::Bloom])
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::AMPLIFIES])
         .writes(Form::Change, Events::Write(Classes::MODULE, event))
 }

@@ -3,14 +3,15 @@
 use super::presets::{DELETE, INSERT, READ, READ_DELETE, READ_UPDATE, UPDATE};
 use super::row::{Group, Row};
 use crate::command::json::{copies, read, run, set, update};
-use crate::command::properties::{Attribute, Form};
+use crate::command::properties::Form;
+use crate::command::spec::Category;
 use crate::command::spec::{Flags, Handler, KeyAccess, Spread};
 use crate::events::{Classes, Events};
 use crate::value::json::{Kind, Operation};
 
 pub(super) const GROUP: Group = Group {
     name: "json",
-    categories: &[],
+    categories: &[Category::Json],
     rows: COMMANDS,
 };
 
@@ -93,9 +94,7 @@ const COMMANDS: &[Row] = &[
         "key [path]",
         "Empties the JSON arrays and objects at a path, and sets numbers to zero.",
     ),
-    Row::container("json.debug", "8.0.0", DEBUG)
-        .attributes(&[Attribute::Json])
-        .docs("", "Inspects JSON documents."),
+    Row::container("json.debug", "8.0.0", DEBUG).docs("", "Inspects JSON documents."),
     delete("json.del").docs(
         "key [path]",
         "Deletes the JSON values at a path, or the whole document.",
@@ -112,7 +111,6 @@ const COMMANDS: &[Row] = &[
             "Applies a JSON Merge Patch to the values at a path.",
         ),
     Row::new("json.mget", -3, handler!(read::mget))
-        .attributes(&[Attribute::Json])
         .about("8.0.0", PER_VALUE)
         .flags(&[Flags::READONLY])
         .keys(1, -2, 1, READ)
@@ -122,7 +120,6 @@ const COMMANDS: &[Row] = &[
             "Returns the values at a path in several JSON documents.",
         ),
     Row::new("json.mset", -4, handler!(set::mset))
-        .attributes(&[Attribute::Json])
         .about("8.0.0", PER_VALUE)
         .flags(GROWS)
         .keys(1, -1, 3, UPDATE)
@@ -233,7 +230,6 @@ const DEBUG: &[Row] = &[
 
 const fn reads(name: &'static str, arity: i16, handler: Handler) -> Row {
     Row::new(name, arity, handler)
-        .attributes(&[Attribute::Json])
         .about("8.0.0", PER_VALUE)
         .flags(&[Flags::READONLY])
         .key(1, READ)
@@ -249,7 +245,6 @@ const fn writes(
     access: &[KeyAccess],
 ) -> Row {
     Row::new(name, arity, handler)
-        .attributes(&[Attribute::Json])
         .about("8.0.0", PER_VALUE)
         .flags(flags)
         .key(1, access)

@@ -1,10 +1,10 @@
-//! A row of the command table: a [`Command`] and its [`Properties`].
+//! A row of the command table: a [`Command`], and what only the build of the table needs.
 
 use crate::acl::Reach;
 use crate::command::blocking::Limit;
 use crate::command::properties::{
-    Action, Attribute, ByteRanges, Condition, CopiedBytes, Databases, Form, Inputs, Properties,
-    RangesInValue, Transfer,
+    Action, Attribute, ByteRanges, Condition, CopiedBytes, Databases, Form, Inputs, RangesInValue,
+    Transfer,
 };
 use crate::command::spec::{
     Category, Command, Flags, Handler, KeyAccess, KeyAccesses, Keys, Spread,
@@ -18,7 +18,6 @@ use wire::Args;
 #[derive(Clone, Copy)]
 pub(super) struct Row {
     pub(super) command: Command,
-    pub(super) properties: Properties,
     pub(super) subcommands: &'static [Row],
     /// Empty until declared or inherited. A container passes them to its subcommands but does not
     /// have them itself.
@@ -54,11 +53,11 @@ macro_rules! forward {
     };
 }
 
-/// Defines builder methods that set the field of [`Properties`] with the same name.
+/// Defines builder methods that set the field of [`Command::properties`] with the same name.
 macro_rules! setters {
     ($($field:ident: $type:ty;)*) => {
         $(pub(super) const fn $field(mut self, $field: $type) -> Row {
-            self.properties.$field = $field;
+            self.command.properties.$field = $field;
             self
         })*
     };
@@ -70,7 +69,6 @@ impl Row {
         let command = Command::new(full_name, arity, handler);
         Row {
             command,
-            properties: Properties::DEFAULT,
             subcommands: &[],
             categories: &[],
             declares_writes: false,
@@ -170,7 +168,7 @@ impl Row {
     pub(super) const fn attributes(mut self, attributes: &[Attribute]) -> Row {
         let mut index = 0;
         while index < attributes.len() {
-            self.properties.attributes |= 1 << attributes[index] as u32;
+            self.command.properties.attributes |= 1 << attributes[index] as u32;
             index += 1;
         }
         self
@@ -182,26 +180,26 @@ impl Row {
         reason = "no command is newer than the previous release yet"
     )]
     pub(super) const fn level(mut self, level: FeatureLevel) -> Row {
-        self.properties.level = level;
+        self.command.properties.level = level;
         self
     }
 
     /// Declares how replicas and subscribers learn of the command's changes. Every data command
     /// that writes a key must do so.
     pub(super) const fn writes(mut self, form: Form, events: Events) -> Row {
-        self.properties.form = form;
-        self.properties.events = events;
+        self.command.properties.form = form;
+        self.command.properties.events = events;
         self.declares_writes = true;
         self
     }
 
     pub(super) const fn databases(mut self, databases: Databases) -> Row {
-        self.properties.databases = Some(databases);
+        self.command.properties.databases = Some(databases);
         self
     }
 
     pub(super) const fn key_access(mut self, key_access: fn(Args<'_>) -> KeyAccesses) -> Row {
-        self.properties.key_access = Some(key_access);
+        self.command.properties.key_access = Some(key_access);
         self
     }
 
@@ -209,7 +207,7 @@ impl Row {
     /// inherits.
     pub(super) const fn subcommand(&self, index: usize) -> Row {
         let mut row = self.subcommands[index].with_defaults(self.command.group, self.categories);
-        row.properties.attributes |= self.properties.attributes;
+        row.command.properties.attributes |= self.command.properties.attributes;
         row
     }
 

@@ -332,7 +332,7 @@ impl WalBuffer {
     /// another partition or namespace. O(keys).
     pub fn carried_bytes(&self, shard: &Shard, job: &Job<'_>, command: &Command) -> usize {
         let carries = matches!(
-            command.properties().transfer,
+            command.properties.transfer,
             Transfer::Copy | Transfer::Rename | Transfer::ToDatabase | Transfer::Union
         );
         if !carries || self.is_admitted() {
@@ -374,7 +374,7 @@ impl WalBuffer {
         {
             return Some(self.write_error());
         }
-        if self.mixed && command.properties().action == Action::Keyspace(KeyspaceAction::Swap) {
+        if self.mixed && command.properties.action == Action::Keyspace(KeyspaceAction::Swap) {
             return Some(SWAP_BETWEEN_LEVELS);
         }
         let bytes = || carried_bytes + args.iter_from(0).map(<[u8]>::len).sum::<usize>();

@@ -52,7 +52,7 @@ impl WalBuffer {
 
     /// Logs a command on this shard's keys as a reference, if possible. Returns whether it did.
     pub(super) fn record_reference(&mut self, shard: &Shard, change: &ChangeRecord<'_>) -> bool {
-        let is_move = match change.command.properties().transfer {
+        let is_move = match change.command.properties.transfer {
             Transfer::Rename => true,
             Transfer::Copy => false,
             _ => return false,

@@ -38,7 +38,7 @@ impl QueriedPrefixes {
     pub(super) fn note(&mut self, request: &Request, db: Db, catalog: &SharedCatalog) {
         let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
         let is_query =
-            command.properties().has(Attribute::ReadsIndex) && !command.flags.has(Flags::WRITE);
+            command.properties.has(Attribute::ReadsIndex) && !command.flags.has(Flags::WRITE);
         if is_query && let Some(schema) = catalog.get().resolve(db, request.args().get(1)) {
             self.0
                 .extend(schema.prefixes().iter().map(|prefix| (db, prefix.clone())));
@@ -77,7 +77,7 @@ impl QueriedPrefixes {
 }
 
 fn may_write_keys(command: &Command) -> bool {
-    if matches!(command.properties().action, Action::RunScript(_)) {
+    if matches!(command.properties.action, Action::RunScript(_)) {
         return command.flags.has(Flags::MAY_REPLICATE);
     }
     matches!(command.handler, Handler::Shard(_)) && command.flags.has(Flags::WRITE)
