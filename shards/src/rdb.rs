@@ -33,6 +33,8 @@ use crate::collection::pack::Pack;
 use crate::collection::stream::Stream;
 use crate::number::{self, Digits};
 use crate::storage::record::Kind;
+use crate::value::bloom::OwnedFilter;
+use crate::value::json::Document;
 use crate::value::{Type, ValueType, with_type};
 use listpack::BackLength;
 use std::borrow::Cow;
@@ -68,9 +70,25 @@ pub enum Decoded<'a> {
     },
     /// A packed hash that includes field expiry times.
     TimedHash(Vec<u8>),
+    Json(Document),
+    Bloom(OwnedFilter),
 }
 
-impl Decoded<'_> {
+impl<'a> Decoded<'a> {
+    /// Takes a valid packed value. `None` for an extension type that has no variant here.
+    fn from_packed(value_type: Type, packed: Cow<'a, [u8]>) -> Option<Decoded<'a>> {
+        Some(match value_type {
+            Type::String => Decoded::String(packed),
+            Type::TimedHash => Decoded::TimedHash(packed.into_owned()),
+            Type::Json => Decoded::Json(Document::from_packed(packed.into_owned())),
+            Type::Bloom => Decoded::Bloom(OwnedFilter::from_packed(packed.into_owned())),
+            _ => Decoded::Collection {
+                kind: value_type.tag().core_kind()?,
+                packed: packed.into_owned(),
+            },
+        })
+    }
+
     /// This value in the form that [`Reader`] returns.
     pub fn value(&self) -> Value<'_> {
         match self {
@@ -79,6 +97,8 @@ impl Decoded<'_> {
                 Value::Collection(Collection::trusted(*kind, packed))
             }
             Decoded::TimedHash(packed) => Value::Collection(Collection::timed(packed)),
+            Decoded::Json(document) => Value::Json(document),
+            Decoded::Bloom(filter) => Value::Bloom(filter),
         }
     }
 
@@ -289,14 +309,8 @@ fn open(payload: &[u8]) -> Result<(&[u8], u16), RdbError> {
 
 /// Decodes a `DUMP` payload.
 pub fn decode(payload: &[u8]) -> Result<Decoded<'_>, RdbError> {
-    match decode_packed(payload)? {
-        (Type::String, text) => Ok(Decoded::String(text)),
-        (Type::TimedHash, packed) => Ok(Decoded::TimedHash(packed.into_owned())),
-        (value_type, packed) => Ok(Decoded::Collection {
-            kind: value_type.kind().ok_or(RdbError::Format)?,
-            packed: packed.into_owned(),
-        }),
-    }
+    let (value_type, packed) = decode_packed(payload)?;
+    Decoded::from_packed(value_type, packed).ok_or(RdbError::Format)
 }
 
 /// Whether `RESTORE` accepts a payload.
@@ -304,7 +318,7 @@ pub fn is_restorable(payload: &[u8]) -> bool {
     decode_packed(payload).is_ok()
 }
 
-/// Like [`decode`], including the extension types, which [`Decoded`] cannot hold.
+/// Decodes a `DUMP` payload to its type and its packed form.
 pub(crate) fn decode_packed(payload: &[u8]) -> Result<(Type, Cow<'_, [u8]>), RdbError> {
     let (number, family, encoded) = open_value(payload)?;
     decode_value(number, family, encoded)
@@ -373,11 +387,6 @@ fn decode_value(
     }
     .ok_or(RdbError::Format)?;
     Ok((value_type, packed.into()))
-}
-
-/// Whether a payload may hold a module value. O(1).
-pub(crate) fn is_module_value(payload: &[u8]) -> bool {
-    matches!(payload, [TYPE_MODULE | structure::OPCODE_KEY_METADATA, ..])
 }
 
 /// Decodes a collection, which must consume all of `encoded`.

@@ -50,7 +50,6 @@ mod write;
 
 pub use crate::evict::Usage;
 pub use crate::storage::record::{Deadline, Kind, MalformedRecord};
-pub use crate::value::Type;
 pub use items::{ItemPlace, TaggedKeys};
 pub use prefetch::SoughtIn;
 pub use read::Inspected;

@@ -598,7 +598,7 @@ impl CrashWorld {
                             }
                             let value = match found.kind() {
                                 // A scan does not read cold values.
-                                Some(Kind::String) => {
+                                Kind::String => {
                                     let whole = shard
                                         .peek_key(Db(db), &shard.key(found.key), core.clock_ms())
                                         .expect("the scan found it");

@@ -261,8 +261,6 @@ struct Erasure {
     db: Db,
     prefix: Arc<[u8]>,
     keys: [u64; Kind::ALL.len()],
-    documents: u64,
-    filters: u64,
     bytes: u64,
     /// The number of passes over the namespace.
     passes: u64,
@@ -418,15 +416,12 @@ impl Erasure {
     }
 
     fn take(&mut self, erased: &KeysErased) {
-        self.documents += erased.documents;
-        self.filters += erased.filters;
         self.keys
             .iter_mut()
             .zip(erased.keys)
             .for_each(|(all, more)| *all += more);
         self.bytes += erased.bytes;
-        self.matched +=
-            erased.locked + erased.documents + erased.filters + erased.keys.iter().sum::<u64>();
+        self.matched += erased.locked + erased.keys.iter().sum::<u64>();
         if erased.next != Cursor::default() {
             self.cursors.push((erased.core, erased.next));
         }
@@ -453,10 +448,7 @@ impl Erasure {
             0
         };
         let sums = [
-            (
-                "keys",
-                self.keys.iter().sum::<u64>() + self.documents + self.filters,
-            ),
+            ("keys", self.keys.iter().sum::<u64>()),
             ("memory", self.bytes),
             ("passes", self.passes),
             (
@@ -465,7 +457,7 @@ impl Erasure {
             ),
             ("snapshots-until-gone", snapshots),
         ];
-        reply.map(4 + sums.len() + Kind::ALL.len() + Tally::NAMES.len());
+        reply.map(2 + sums.len() + Kind::ALL.len() + Tally::NAMES.len());
         reply.bulk(b"namespace");
         reply.bulk(settings.namespaces.title(self.db).as_bytes());
         reply.bulk(b"prefix");
@@ -476,13 +468,21 @@ impl Erasure {
             .zip(self.store_counts.iter().copied());
         for (name, count) in sums
             .into_iter()
-            .chain(Kind::ALL.iter().map(|kind| kind.name()).zip(self.keys))
+            .chain(Kind::ALL.map(erased_label).into_iter().zip(self.keys))
             .chain(stores)
-            .chain([("json", self.documents), ("bloom", self.filters)])
         {
             reply.bulk(name.as_bytes());
             reply.integer(count as i64);
         }
+    }
+}
+
+/// The field of the report that counts the erased keys of a type.
+fn erased_label(kind: Kind) -> &'static str {
+    match kind {
+        Kind::Json => "json",
+        Kind::Bloom => "bloom",
+        core => core.name(),
     }
 }
 

@@ -3,7 +3,7 @@
 use base::slot_map::CoreId;
 use config::namespaces::ttl::Before;
 use config::settings::Settings;
-use shards::shard::{Cursor, Type};
+use shards::shard::Cursor;
 use shards::{Db, Deadline, Kind, Shard};
 
 /// Keys scanned per step. At about 100 ns each, a step takes 50 microseconds.
@@ -18,10 +18,6 @@ pub struct KeysErased {
     pub next: Cursor,
     /// Erased keys by type, in the order of [`Kind::ALL`].
     pub keys: [u64; Kind::ALL.len()],
-    /// Erased JSON documents.
-    pub documents: u64,
-    /// Erased Bloom filters.
-    pub filters: u64,
     /// The memory that they used.
     pub bytes: u64,
     /// Keys that were skipped because a cross-shard command had locked them.
@@ -37,7 +33,7 @@ impl KeysErased {
         prefix: &[u8],
         from: Cursor,
         now: u64,
-    ) -> (KeysErased, Vec<(Vec<u8>, Type)>) {
+    ) -> (KeysErased, Vec<(Vec<u8>, Kind)>) {
         if from == Cursor::default() {
             // A value that is being computed may hold the data that is erased.
             shard.end_fill_leases_under(db, prefix);
@@ -45,7 +41,7 @@ impl KeysErased {
         let mut found = Vec::new();
         let next = shard.scan_keys(db, from, KEYS_PER_STEP, now, &mut |record| {
             if record.key.starts_with(prefix) {
-                found.push((record.key.to_vec(), record.value_type()));
+                found.push((record.key.to_vec(), record.kind()));
             }
         });
         (
@@ -53,8 +49,6 @@ impl KeysErased {
                 core,
                 next,
                 keys: [0; Kind::ALL.len()],
-                documents: 0,
-                filters: 0,
                 bytes: 0,
                 locked: 0,
             },
@@ -63,24 +57,12 @@ impl KeysErased {
     }
 
     /// Counts a key that is about to be deleted.
-    pub(crate) fn count(
-        &mut self,
-        shard: &Shard,
-        (db, key): (Db, &[u8]),
-        value_type: Type,
-        now: u64,
-    ) {
+    pub(crate) fn count(&mut self, shard: &Shard, (db, key): (Db, &[u8]), kind: Kind, now: u64) {
         self.bytes += shard
             .inspect(db, &shard.key(key), now)
             .map_or(0, |seen| seen.memory_bytes as u64);
-        if let Some(kind) = value_type.kind() {
-            let index = Kind::ALL.iter().position(|other| *other == kind);
-            self.keys[index.expect("Kind::ALL lists every kind")] += 1;
-        } else if value_type == Type::Json {
-            self.documents += 1;
-        } else if value_type == Type::Bloom {
-            self.filters += 1;
-        }
+        let index = Kind::ALL.iter().position(|other| *other == kind);
+        self.keys[index.expect("Kind::ALL lists every kind")] += 1;
     }
 }
 

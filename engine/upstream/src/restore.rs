@@ -61,6 +61,8 @@ impl Storing {
             Value::Collection(value) => {
                 value.encode_plain_for(self.dialect.unwrap_or_default(), &mut payload)
             }
+            Value::Json(document) => payload = document.dump(),
+            Value::Bloom(filter) => payload = filter.dump(),
             Value::Other(_) => return,
         }
         self.put_payload(out, key, &payload);

@@ -45,7 +45,7 @@ impl Shard {
             {
                 Content::Deferred
             }
-            (Transfer::Member, Some(Kind::Set)) => {
+            (Transfer::Member, Kind::Set) => {
                 let set = self.peek_set(db, key, now).ok()??;
                 let member = args.get(3);
                 // One filler stands for all other members, so that the excerpt becomes empty only

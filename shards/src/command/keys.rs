@@ -5,7 +5,6 @@ use super::{Call, errors};
 use crate::key::{Db, Key};
 use crate::shard::{Kind, Shard};
 use crate::storage::record::Record;
-use crate::value::Type;
 
 /// `DEL key [key ...]` and `UNLINK`. They are identical here, because a shard always frees large
 /// values incrementally.
@@ -56,15 +55,8 @@ fn count_keys(
 /// `TYPE key`
 pub fn r#type(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let found = shard.read_metadata(call.db, &call.key, call.now);
-    let name = found.map_or("none", |found| found.value_type().name());
+    let name = found.map_or("none", |found| found.kind().name());
     call.reply.status(name);
-}
-
-impl Kind {
-    /// The name that `TYPE` reports.
-    pub fn name(self) -> &'static str {
-        Type::of_kind(self).name()
-    }
 }
 
 /// `RENAME key newkey`

@@ -10,6 +10,7 @@ use crate::collection::elements::Elements;
 use crate::glob;
 use crate::key::Db;
 use crate::shard::{Cursor, Kind, Shard};
+use crate::storage::record::Kind;
 use crate::storage::record::Record;
 use crate::value::Type;
 use wire::slot::Slot;
@@ -38,7 +39,7 @@ pub(crate) struct ScanOptions<'a> {
 pub(crate) enum TypeFilter {
     Any,
     /// The types with this one's name.
-    Only(Type),
+    Only(Kind),
     /// An unknown name, which matches nothing.
     Unknown,
 }
@@ -118,18 +119,15 @@ fn pattern(text: &[u8]) -> Option<&[u8]> {
 
 impl TypeFilter {
     fn named(name: &[u8]) -> TypeFilter {
-        let mut types = Type::ALL.iter().copied();
-        match types.find(|value_type| value_type.name().as_bytes().eq_ignore_ascii_case(name)) {
-            Some(value_type) => TypeFilter::Only(value_type),
-            None => TypeFilter::Unknown,
-        }
+        let mut kinds = Type::ALL.iter().map(|value_type| value_type.kind());
+        let found = kinds.find(|kind| kind.name().as_bytes().eq_ignore_ascii_case(name));
+        found.map_or(TypeFilter::Unknown, TypeFilter::Only)
     }
 
     fn matches(self, record: Record<'_>) -> bool {
         match self {
             TypeFilter::Any => true,
-            // Hashes with and without field TTLs are two types with one name.
-            TypeFilter::Only(wanted) => Type::of(record).name() == wanted.name(),
+            TypeFilter::Only(wanted) => Type::of(record).kind() == wanted,
             TypeFilter::Unknown => false,
         }
     }

@@ -48,7 +48,7 @@ pub fn keys_by_pattern(shard: &Shard, args: Args<'_>, db: Db, now: u64) -> Vec<V
     }
     let kind = shard
         .peek_key(db, &source, now)
-        .and_then(|found| found.kind())
+        .map(|found| found.kind())
         .filter(|kind| matches!(kind, Kind::List | Kind::Set | Kind::SortedSet));
     let Some(kind) = kind else { return Vec::new() };
     let mut elements = ElementBuffer::default();
@@ -256,7 +256,7 @@ fn run(shard: &mut Shard, call: &mut Call<'_, '_>, grammar: Grammar) {
     let kind = match shard.read_key(db, &call.key, now) {
         None => None,
         Some(found) => match found.kind() {
-            kind @ Some(Kind::List | Kind::Set | Kind::SortedSet) => kind,
+            kind @ (Kind::List | Kind::Set | Kind::SortedSet) => Some(kind),
             _ => return call.reply.error(errors::WRONG_TYPE),
         },
     };

@@ -305,7 +305,7 @@ type Visit = fn(&[u8], &mut dyn FnMut(&[u8]) -> Option<()>) -> Option<()>;
 pub(super) fn form_of(number: u8, family: Family) -> Option<(Kind, Form)> {
     Type::ALL.iter().find_map(|value_type| {
         let form = with_type!(value_type, T => T::rdb_form(number, family))?;
-        Some((value_type.kind()?, form))
+        Some((value_type.kind(), form))
     })
 }
 

@@ -3,6 +3,7 @@
 //! Unsupported values are skipped and reported. Memory is bounded by the largest value. The reader
 //! consumes exactly the file's bytes.
 
+use super::Decoded;
 use super::collection::{self, Collection, Read};
 use super::functions::OPCODE_FUNCTION;
 use super::source::{RETAINED_BYTES_MAX, ReadError, Source};
@@ -12,6 +13,8 @@ use super::structure::{
 use super::template::{self, OPCODE_TEMPLATE, Templates};
 use super::usage::{KeyUsage, OPCODE_FREQUENCY, OPCODE_IDLE};
 use super::{TYPE_MODULE, TYPE_STRING, indexes, module};
+use crate::value::bloom::OwnedFilter;
+use crate::value::json::Document;
 use std::io::{BufRead, Seek, SeekFrom};
 
 /// An item of the file, valid until the next one is read.
@@ -57,12 +60,14 @@ pub struct Entry<'a> {
 }
 
 /// A key's value.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Value<'a> {
     /// A string.
     String(&'a [u8]),
     /// A list, set, sorted set, hash or stream.
     Collection(Collection<'a>),
+    Json(&'a Document),
+    Bloom(&'a OwnedFilter),
     /// A value that was skipped.
     Other(OtherKind),
 }
@@ -114,6 +119,8 @@ pub struct Reader<R> {
     name: Vec<u8>,
     text: Vec<u8>,
     packed: Vec<u8>,
+    /// The last value, if it has an extension type.
+    extension: Option<Decoded<'static>>,
 }
 
 impl<R: BufRead> Reader<R> {
@@ -197,6 +204,7 @@ impl<R: BufRead> Reader<R> {
             name: Vec::new(),
             text: Vec::new(),
             packed: Vec::new(),
+            extension: None,
         }
     }
 
@@ -226,13 +234,6 @@ impl<R: BufRead> Reader<R> {
             Some(TYPE_MODULE) => module::name_of_unsupported(self.module_id).unwrap_or(kind.name()),
             _ => kind.name(),
         }
-    }
-
-    /// The key and the `DUMP` payload of the value just returned as [`Value::Other`], if it has one
-    /// of this server's extension types.
-    pub fn extension_value(&self) -> Option<(&[u8], &[u8])> {
-        (self.key_type == Some(TYPE_MODULE) && !self.packed.is_empty())
-            .then_some((&self.name, &self.packed))
     }
 
     /// The `FT.*` commands that recreate what was just returned as [`Item::ModuleData`]. `None` if
@@ -283,6 +284,7 @@ impl<R: BufRead> Reader<R> {
         self.name.shrink_to(RETAINED_BYTES_MAX);
         self.text.shrink_to(RETAINED_BYTES_MAX);
         self.packed = Vec::new();
+        self.extension = None;
         self.key_type = None;
         loop {
             match self.source.byte()? {
@@ -379,9 +381,11 @@ impl<R: BufRead> Reader<R> {
                 Value::String(&self.text)
             }
             (TYPE_STRING, _) => Value::Other(OtherKind::LongString),
-            (TYPE_MODULE, _) => self
-                .module_value(key_fits)
-                .map(|()| Value::Other(OtherKind::Module))?,
+            (TYPE_MODULE, _) => {
+                self.extension = self.module_value()?.filter(|_| key_fits);
+                let value = self.extension.as_ref().map(Decoded::value);
+                value.unwrap_or(Value::Other(OtherKind::Module))
+            }
             (_, Some((kind, form))) => {
                 match collection::read(
                     &mut self.source,
@@ -413,16 +417,11 @@ impl<R: BufRead> Reader<R> {
         }))
     }
 
-    /// Skips a module value, but keeps the `DUMP` payload of an extension type.
-    fn module_value(&mut self, key_fits: bool) -> Result<(), ReadError> {
-        let id = self.source.length()?;
-        self.module_id = id;
-        if let Some((value_type, packed)) = module::read(&mut self.source, id)?
-            && key_fits
-        {
-            super::encode(value_type, &packed, &mut self.packed);
-        }
-        Ok(())
+    /// Reads a module value. `None` unless it has one of this server's extension types.
+    fn module_value(&mut self) -> Result<Option<Decoded<'static>>, ReadError> {
+        self.module_id = self.source.length()?;
+        let value = module::read(&mut self.source, self.module_id)?;
+        Ok(value.and_then(|(value_type, packed)| Decoded::from_packed(value_type, packed.into())))
     }
 
     fn end(&mut self) -> Result<Item<'_>, ReadError> {

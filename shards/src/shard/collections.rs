@@ -349,7 +349,7 @@ impl Shard {
     /// types.
     pub fn type_name(&self, db: Db, key: &Key<'_>, now: u64) -> Option<&'static str> {
         self.live_raw_record(db, key, now)
-            .map(|record| Type::of(record).name())
+            .map(|record| Type::of(record).kind().name())
     }
 
     /// Stores a value that was decoded with this shard's pack limits.

@@ -54,7 +54,7 @@ fn add_record(digest: &mut Digest, shard: &Shard, db: Db, handle: Handle, cutoff
         && let Some(value) = shard.digest_of_raw(db, shard.raw_record(handle), b"", cutoff_ms)
     {
         let type_code = record
-            .kind()
+            .core_kind()
             .map_or(EXTENSION_TYPE_CODE, |kind| kind as u64);
         let value = value.wrapping_add(type_code);
         digest.add(db, record.key, &value.to_le_bytes());

@@ -77,14 +77,6 @@ impl<'a> KeyView<'a> {
         }
     }
 
-    /// The value's type.
-    pub fn value_type(&self) -> Type {
-        match Type::of(self.record) {
-            Type::Item => Type::String,
-            other => other,
-        }
-    }
-
     /// Whether it is a string with the prefix of an item.
     #[inline]
     pub fn is_item(&self) -> bool {
@@ -100,13 +92,14 @@ impl<'a> KeyView<'a> {
         }
     }
 
-    /// A cheaper [`KeyView::value_type`], which is `None` for all extension types.
+    /// The value's type.
     #[inline]
-    pub fn kind(&self) -> Option<Kind> {
-        self.tag.kind()
+    pub fn kind(&self) -> Kind {
+        let core_kind = self.tag.core_kind();
+        core_kind.unwrap_or_else(|| Type::of(self.record).kind())
     }
 
-    /// Whether the value is of this kind.
+    /// Whether the value is of this core type.
     #[inline]
     pub fn is(&self, kind: Kind) -> bool {
         self.tag.is(kind)

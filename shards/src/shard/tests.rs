@@ -607,7 +607,7 @@ fn imported_collections_are_packed_or_large() {
             );
             let found = shard.peek_key(Db(0), &key, START).unwrap();
             assert_eq!(
-                (found.kind().unwrap(), found.deadline),
+                (found.kind(), found.deadline),
                 (kind, Some(Deadline(START + 100)))
             );
             if matches!(kind, Kind::Set | Kind::Hash) {

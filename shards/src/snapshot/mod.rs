@@ -489,7 +489,7 @@ impl Assembly {
     ) -> Result<Extent, LogError> {
         let wrong = LogError::new(0, PART_OUT_OF_SEQUENCE);
         let has_elements = matches!(
-            record.kind(),
+            record.core_kind(),
             Some(Kind::List | Kind::Set | Kind::SortedSet | Kind::Hash)
         );
         if !has_elements {

@@ -18,7 +18,8 @@ use rkyv::bytecheck::CheckBytes;
 use rkyv::rend::unaligned::u32_ule;
 use rkyv::{Portable, rancor};
 
-/// One of Redis' core value types, stored in four bits of a record.
+/// A value's type, as `TYPE` reports it. The number of a core type is stored in a record's
+/// [`Tag`]. The extension types share one tag, and their numbers are not stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum Kind {
@@ -34,18 +35,48 @@ pub enum Kind {
     Hash = 4,
     /// Entries ordered by ID, with consumer groups.
     Stream = 5,
+    /// A JSON document.
+    Json = 16,
+    /// A Bloom filter.
+    Bloom,
+    /// The type that tests what a new one needs.
+    #[cfg(test)]
+    Samples,
 }
 
 impl Kind {
     /// All kinds.
-    pub const ALL: [Kind; 6] = [
+    pub const ALL: [Kind; 8] = [
         Kind::String,
         Kind::List,
         Kind::Set,
         Kind::SortedSet,
         Kind::Hash,
         Kind::Stream,
+        Kind::Json,
+        Kind::Bloom,
     ];
+
+    /// The name that `TYPE` reports. The extension types have the names of Redis's modules.
+    pub fn name(self) -> &'static str {
+        match self {
+            Kind::String => "string",
+            Kind::List => "list",
+            Kind::Set => "set",
+            Kind::SortedSet => "zset",
+            Kind::Hash => "hash",
+            Kind::Stream => "stream",
+            Kind::Json => "ReJSON-RL",
+            Kind::Bloom => "MBbloom--",
+            #[cfg(test)]
+            Kind::Samples => "samples",
+        }
+    }
+
+    /// Whether a [`Tag`] identifies it.
+    const fn is_core(self) -> bool {
+        (self as u8) < KIND_EXTENSION
+    }
 }
 
 /// The bits of a record's first byte that describe the value: its type, whether it is the ID of a
@@ -54,16 +85,17 @@ impl Kind {
 pub(crate) struct Tag(u8);
 
 impl Tag {
-    /// The tag of a value stored in its record.
+    /// The tag of a value of a core type that is stored in its record.
     #[inline]
     pub(crate) const fn of(kind: Kind) -> Tag {
+        debug_assert!(kind.is_core());
         Tag(kind as u8)
     }
 
     /// The tag of a large collection. Meaningful only in one shard's memory.
     #[inline]
     pub(crate) const fn large(kind: Kind) -> Tag {
-        Tag(kind as u8 | KIND_LARGE)
+        Tag(Tag::of(kind).0 | KIND_LARGE)
     }
 
     /// The tag of a string without a prefix.
@@ -75,11 +107,11 @@ impl Tag {
     /// The tag of a string with the prefix of an [item](crate::storage::item).
     pub(crate) const ITEM: Tag = Tag(Kind::String as u8 | FLAG_EXTENDED);
 
-    /// The tag of every type that has no [`Kind`]. The value starts with the type's extension code,
+    /// The tag of every extension type. The value starts with the type's extension code,
     /// as a varint.
     pub(crate) const EXTENSION: Tag = Tag(KIND_EXTENSION);
 
-    /// The tag of a [stub](crate::storage::stub), which has no [`Kind`]. Meaningful only in one
+    /// The tag of a [stub](crate::storage::stub). Meaningful only in one
     /// shard's memory.
     pub(crate) const STUB: Tag = Tag(KIND_STUB);
 
@@ -110,12 +142,12 @@ impl Tag {
         })
     }
 
-    /// `None` for an extension type; [`crate::value::Type`] names every type.
+    /// `None` for an extension type, which only its value identifies.
     ///
     /// # Panics
     /// For a stub, so that code which forgot to resolve one does not report a wrong type.
     #[inline]
-    pub(crate) fn kind(self) -> Option<Kind> {
+    pub(crate) fn core_kind(self) -> Option<Kind> {
         const KINDS: [Option<Kind>; KIND_STUB as usize] = [
             Some(Kind::String),
             Some(Kind::List),
@@ -131,7 +163,8 @@ impl Tag {
     /// Whether the value is of this kind, in any form.
     #[inline]
     pub(crate) fn is(self, kind: Kind) -> bool {
-        self.kind() == Some(kind)
+        debug_assert!(kind.is_core());
+        self.core_kind() == Some(kind)
     }
 
     pub(crate) fn is_extension(self) -> bool {
@@ -473,8 +506,8 @@ impl<'a> Record<'a> {
     }
 
     #[inline]
-    pub(crate) fn kind(self) -> Option<Kind> {
-        self.tag().kind()
+    pub(crate) fn core_kind(self) -> Option<Kind> {
+        self.tag().core_kind()
     }
 
     /// Whether its value is of this kind, in any form.
@@ -976,7 +1009,7 @@ mod tests {
                     record.key(),
                     record.value(),
                     record.deadline(),
-                    record.kind(),
+                    record.core_kind(),
                 );
             }
         }

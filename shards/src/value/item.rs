@@ -7,6 +7,7 @@ use crate::collection::PackLimits;
 use crate::rdb::Encoder;
 use crate::storage::heap::Heap;
 use crate::storage::item::Prefix;
+use crate::storage::record::Kind;
 use crate::storage::record::Tag;
 
 pub(crate) struct ItemType;
@@ -14,7 +15,7 @@ pub(crate) struct ItemType;
 impl ValueType for ItemType {
     type Large = NeverLarge;
 
-    const NAME: &'static str = StringType::NAME;
+    const KIND: Kind = Kind::String;
     const TAG: Tag = Tag::ITEM;
     const RDB_TYPE: u8 = StringType::RDB_TYPE;
 

@@ -39,9 +39,10 @@ use store::FeatureLevel;
 /// definition cannot spell.
 macro_rules! value_types {
     ($d:tt $($(#[$attribute:meta])* $name:ident => $type:ty,)+) => {
-        /// Identifies a value type. Unlike [`Kind`], it has the extension types too.
+        /// Identifies a [`ValueType`]. One [`Kind`] can be stored in several ways, each of which
+        /// is a type here.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        pub enum Type {
+        pub(crate) enum Type {
             $($(#[$attribute])* $name,)+
         }
 
@@ -133,8 +134,7 @@ pub(crate) struct UnpackContext<'a> {
 pub(crate) trait ValueType {
     type Large: LargeValue;
 
-    /// The name that `TYPE` reports.
-    const NAME: &'static str;
+    const KIND: Kind;
     /// The tag of a record that holds the packed form.
     const TAG: Tag = Tag::EXTENSION;
     /// Distinguishes the types that share [`Tag::EXTENSION`]. It is stored in files, so it must
@@ -319,7 +319,7 @@ impl Type {
         identified.expect("a stored record has a known type")
     }
 
-    /// The type without a prefix that a public [`Kind`] names.
+    /// The type that stores a core [`Kind`] without a prefix.
     pub(crate) fn of_kind(kind: Kind) -> Type {
         Type::with_code(Tag::of(kind), None).expect("every kind is a type")
     }
@@ -342,14 +342,8 @@ impl Type {
         with_type!(self, T => T::TAG)
     }
 
-    /// `None` for an extension type.
-    pub fn kind(self) -> Option<Kind> {
-        self.tag().kind()
-    }
-
-    /// The name that `TYPE` reports.
-    pub fn name(self) -> &'static str {
-        with_type!(self, T => T::NAME)
+    pub(crate) fn kind(self) -> Kind {
+        with_type!(self, T => T::KIND)
     }
 
     pub(crate) fn level(self) -> FeatureLevel {

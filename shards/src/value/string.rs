@@ -15,7 +15,7 @@ pub(crate) struct StringType;
 impl ValueType for StringType {
     type Large = NeverLarge;
 
-    const NAME: &'static str = "string";
+    const KIND: Kind = Kind::String;
     const TAG: Tag = Tag::of(Kind::String);
     const RDB_TYPE: u8 = rdb::TYPE_STRING;
 

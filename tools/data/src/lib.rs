@@ -21,7 +21,6 @@ mod progress;
 mod reply;
 mod search_indexes;
 mod server;
-mod value;
 
 use client::target::TargetError;
 use std::collections::BTreeMap;

@@ -121,7 +121,7 @@ impl Blocked {
         }
         let kind = shard
             .peek_metadata(db, &shard.key(key), ctx.now.wall.0)
-            .and_then(|found| found.kind());
+            .map(|found| found.kind());
         let Some(waiter) = self.list.next_waiter(db, key, kind) else {
             return Retry::Finished;
         };

@@ -502,15 +502,12 @@ impl Link {
                     };
                     storing.put_value(&mut raw, key, &value);
                     if let Value::Other(kind) = value {
-                        let Some((key, payload)) = reader.extension_value() else {
-                            applier.report_skipped(
-                                reader.type_name(kind),
-                                kind.reason(),
-                                &UserData(reader.key_label()).to_string(),
-                            );
-                            continue;
-                        };
-                        storing.put_payload(&mut raw, key, payload);
+                        applier.report_skipped(
+                            reader.type_name(kind),
+                            kind.reason(),
+                            &UserData(reader.key_label()).to_string(),
+                        );
+                        continue;
                     }
                     if of != db {
                         // Every retry would fail the same way, so avoid repeated full syncs.

@@ -70,12 +70,12 @@ impl<K: Kernel> Core<K> {
             KeysErased::scan(self.id, &mut self.executor.shard, db, prefix, from, now);
         // Like a locked key, that calls for another pass.
         erased.locked += u64::from(keeps_rows);
-        for (key, value_type) in found {
+        for (key, kind) in found {
             if self.executor.holds.is_held(db, &key) {
                 erased.locked += 1;
                 continue;
             }
-            erased.count(&self.executor.shard, (db, &key), value_type, now);
+            erased.count(&self.executor.shard, (db, &key), kind, now);
             self.executor.run_internal(db, &[b"DEL", &key], now);
             until = until.max(self.executor.take_depends());
             self.run_key_hooks();

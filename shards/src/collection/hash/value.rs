@@ -18,7 +18,7 @@ pub(crate) struct HashType;
 impl ValueType for HashType {
     type Large = Members;
 
-    const NAME: &'static str = "hash";
+    const KIND: Kind = Kind::Hash;
     const TAG: Tag = Tag::of(Kind::Hash);
     const RDB_TYPE: u8 = 4;
 
@@ -112,7 +112,7 @@ pub(crate) struct TimedHashType;
 impl ValueType for TimedHashType {
     type Large = TimedMembers;
 
-    const NAME: &'static str = HashType::NAME;
+    const KIND: Kind = Kind::Hash;
     const TAG: Tag = Tag::TIMED_HASH;
     const RDB_TYPE: u8 = 24;
 

@@ -16,7 +16,7 @@ pub(crate) struct ListType;
 impl ValueType for ListType {
     type Large = List;
 
-    const NAME: &'static str = "list";
+    const KIND: Kind = Kind::List;
     const TAG: Tag = Tag::of(Kind::List);
     const RDB_TYPE: u8 = 1;
 

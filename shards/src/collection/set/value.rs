@@ -14,7 +14,7 @@ pub(crate) struct SetType;
 impl ValueType for SetType {
     type Large = Members;
 
-    const NAME: &'static str = "set";
+    const KIND: Kind = Kind::Set;
     const TAG: Tag = Tag::of(Kind::Set);
     const RDB_TYPE: u8 = 2;
 

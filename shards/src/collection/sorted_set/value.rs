@@ -15,7 +15,7 @@ pub(crate) struct SortedSetType;
 impl ValueType for SortedSetType {
     type Large = Ranked;
 
-    const NAME: &'static str = "zset";
+    const KIND: Kind = Kind::SortedSet;
     const TAG: Tag = Tag::of(Kind::SortedSet);
     const RDB_TYPE: u8 = 5;
 

@@ -13,7 +13,7 @@ pub(crate) struct StreamType;
 impl ValueType for StreamType {
     type Large = Box<Stream>;
 
-    const NAME: &'static str = "stream";
+    const KIND: Kind = Kind::Stream;
     const TAG: Tag = Tag::of(Kind::Stream);
     const RDB_TYPE: u8 = rdb::stream::TYPE_WRITTEN;
 

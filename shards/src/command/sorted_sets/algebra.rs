@@ -211,7 +211,7 @@ fn input_kind(
         return Ok(None);
     };
     match found.kind() {
-        kind @ Some(Kind::SortedSet | Kind::Set) => Ok(kind),
+        kind @ (Kind::SortedSet | Kind::Set) => Ok(Some(kind)),
         _ => {
             call.reply.error(errors::WRONG_TYPE);
             Err(())

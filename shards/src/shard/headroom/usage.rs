@@ -170,7 +170,7 @@ impl Shard {
         }
         let id = LargeId::of(record);
         let len = self.larges.members(id).map_or(0, |members| members.len());
-        self.larges.get(id).element_bytes() + len * record.kind().map_or(0, index_bytes)
+        self.larges.get(id).element_bytes() + len * record.core_kind().map_or(0, index_bytes)
     }
 }
 

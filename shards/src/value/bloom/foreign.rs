@@ -5,6 +5,7 @@ use super::{BYTES_MAX, Filter, LAYERS_MAX, Layer, Options};
 use crate::collection::PackLimits;
 use crate::rdb::{self, Encoder, ModuleItem};
 use crate::storage::heap::Heap;
+use crate::storage::record::Kind;
 use crate::value::string::NeverLarge;
 use crate::value::{Stored, Type, UnpackContext, ValueType};
 use std::io::{self, Write};
@@ -20,7 +21,7 @@ pub(crate) struct BloomType;
 impl ValueType for BloomType {
     type Large = NeverLarge;
 
-    const NAME: &'static str = "MBbloom--";
+    const KIND: Kind = Kind::Bloom;
     const EXTENSION_CODE: Option<u64> = Some(2);
     const RDB_MODULE: Option<u64> = Some(rdb::module_id(b"MBbloom--", VERSION));
 
@@ -186,15 +187,13 @@ impl Filter<'_> {
 }
 
 /// A filter outside a shard, for the tools.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OwnedFilter(Vec<u8>);
 
 impl OwnedFilter {
-    /// Decodes a `DUMP` payload. `None` if it is corrupt or holds another type.
-    pub fn from_dump(payload: &[u8]) -> Option<OwnedFilter> {
-        let (_, packed) = rdb::is_module_value(payload)
-            .then(|| rdb::decode_packed(payload).ok())?
-            .filter(|value| value.0 == Type::Bloom)?;
-        Some(OwnedFilter(packed.into_owned()))
+    /// `packed` must be valid.
+    pub(crate) fn from_packed(packed: Vec<u8>) -> OwnedFilter {
+        OwnedFilter(packed)
     }
 
     /// Bytes that are equal only for equal filters.

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 const NUMBER_BYTES_MAX: usize = 1000;
 
 /// A JSON value outside a shard.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Document {
     pub(super) packed: Vec<u8>,
     /// The nesting of its containers; zero for a scalar.

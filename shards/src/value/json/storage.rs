@@ -8,6 +8,7 @@ use crate::collection::{LargeId, Larges, WrongKind};
 use crate::key::PartitionId;
 use crate::rdb::{self, Encoder, ModuleItem};
 use crate::storage::heap::Heap;
+use crate::storage::record::Kind;
 use crate::storage::record::{Record, Tag};
 use crate::value::{Large, LargeValue, Stored, Type, UnpackContext, ValueType};
 use std::io::{self, Write};
@@ -20,7 +21,7 @@ pub(crate) struct JsonType;
 impl ValueType for JsonType {
     type Large = Box<Tree>;
 
-    const NAME: &'static str = "ReJSON-RL";
+    const KIND: Kind = Kind::Json;
     const EXTENSION_CODE: Option<u64> = Some(CODE as u64);
     /// Version 3 is the document as JSON text.
     const RDB_MODULE: Option<u64> = Some(rdb::module_id(b"ReJSON-RL", 3));
@@ -67,15 +68,12 @@ impl ValueType for JsonType {
 }
 
 impl Document {
-    /// Decodes a `DUMP` payload. `None` if it is corrupt or holds another type.
-    pub fn from_dump(payload: &[u8]) -> Option<Document> {
-        let (_, packed) = rdb::is_module_value(payload)
-            .then(|| rdb::decode_packed(payload).ok())?
-            .filter(|value| value.0 == Type::Json)?;
-        Some(Document {
+    /// `packed` must be valid.
+    pub(crate) fn from_packed(packed: Vec<u8>) -> Document {
+        Document {
             depth: Value::root(&packed, None).nesting(),
-            packed: packed.into_owned(),
-        })
+            packed,
+        }
     }
 
     pub(crate) fn packed(&self) -> &[u8] {

@@ -7,6 +7,7 @@ use super::{LargeValue, Stored, UnpackContext, ValueType};
 use crate::collection::PackLimits;
 use crate::collection::undo::UndoLog;
 use crate::storage::heap::Heap;
+use crate::storage::record::Kind;
 
 const PACKED_LEN_MAX: usize = 8;
 
@@ -15,7 +16,7 @@ pub(crate) struct SamplesType;
 impl ValueType for SamplesType {
     type Large = Samples;
 
-    const NAME: &'static str = "samples";
+    const KIND: Kind = Kind::Samples;
     const EXTENSION_CODE: Option<u64> = Some(300);
     const RDB_MODULE: Option<u64> = Some(0xB1A9_A995_EB3E_B400);
 

@@ -367,9 +367,7 @@ fn rdb_encoding_is_a_module_value() {
             ..
         }))
     ));
-    assert_eq!(reader.extension_value(), Some((&b"k"[..], &payload[..])));
     assert!(matches!(reader.next(), Ok(Item::End)));
-    assert_eq!(reader.extension_value(), None);
 }
 
 #[test]
@@ -394,7 +392,6 @@ fn reader_skips_module_values_that_it_cannot_restore() {
             ),
             "{data:?}"
         );
-        assert_eq!(reader.extension_value(), None, "{data:?}");
         assert!(matches!(reader.next(), Ok(Item::End)), "{data:?}");
     }
 }

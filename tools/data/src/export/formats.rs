@@ -4,13 +4,13 @@
 //! spreadsheet formula.
 
 use crate::ToolError;
-use crate::value::Value;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::ValueEnum;
 use serde::{Deserialize, Serialize, Serializer};
 use serde_json::value::RawValue;
 use shards::Kind;
+use shards::rdb::Value;
 use shards::rdb::{Dialect, Item, Reader, Writer};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -530,7 +530,7 @@ mod tests {
         for (body, value, rest) in cases {
             let mut payload = [body, &9u16.to_le_bytes()].concat();
             payload.extend_from_slice(&shards::rdb::crc64(&payload).to_le_bytes());
-            let decoded = crate::value::Decoded::of(&payload).unwrap();
+            let decoded = shards::rdb::decode(&payload).unwrap();
             let (encoding, kind) = rest.split_once(',').unwrap();
             let key = if encoding == "text" { "k" } else { "aw==" };
             assert_eq!(

@@ -2,9 +2,9 @@
 //! whole file.
 
 use super::lua;
-use crate::value::Value;
 use shards::Kind;
 use shards::rdb::Dialect;
+use shards::rdb::Value;
 
 /// Redis and Valkey have this many databases unless `databases` is set.
 const DATABASES_DEFAULT: u32 = 16;

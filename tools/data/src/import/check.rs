@@ -8,11 +8,11 @@ use crate::key_filter::KeyFilter;
 use crate::key_reader::{Found, KeyReader};
 use crate::reply::{items, text};
 use crate::server::field;
-use crate::value::Entry;
 use crate::{Outcome, ToolError, search_indexes};
 use config::args::human_bytes;
 use config::redis_conf::portability::{Portability, portability};
 use shards::command::COMMANDS_BY_NUMBER;
+use shards::rdb::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use upstream::Answer;
 

@@ -11,9 +11,9 @@ use super::commands::{is_script, keys_of_args};
 use super::guard::Guard;
 use super::pipeline::Purpose;
 use crate::deployment::{Deployment, Scan};
-use crate::value::{Entry, Value};
 use crate::{ToolError, now_ms};
 use serde::{Deserialize, Serialize};
+use shards::rdb::{Entry, Value};
 
 use shards::rdb;
 use std::ops::Range;
@@ -216,7 +216,7 @@ impl Import {
             return Ok(());
         }
         let suspended = self.suspend_fields(db, &value);
-        let value = suspended.as_ref().map_or(value, |hash| hash.value().into());
+        let value = suspended.as_ref().map_or(value, |hash| hash.value());
         let storing = upstream::Storing {
             expires_at_ms,
             // A live source may send a key more than once, and never keeps the target's.
@@ -273,7 +273,7 @@ impl Import {
             .unwrap_or_else(|| original.iter_from(0).collect());
         if name.starts_with(b"RESTORE")
             && let Ok(value) = rdb::decode(args[3])
-            && let Some(hash) = self.suspend_fields(db, &value.value().into())
+            && let Some(hash) = self.suspend_fields(db, &value.value())
         {
             payload = Vec::new();
             hash.collection().expect("a hash").encode(&mut payload);

@@ -9,8 +9,8 @@ use super::commands::{keys_of_args, with_args};
 use super::report::Tally;
 use crate::ToolError;
 use crate::deployment::{Deployment, Destination, NodeId, Refusal, Retry};
-use crate::value::Value;
 use shards::rdb::Dialect;
+use shards::rdb::Value;
 use std::collections::{BTreeSet, HashSet, VecDeque};
 use upstream::{Answer, Storing, is_repeated_definition};
 use wire::error::is_unknown_command;
@@ -162,7 +162,7 @@ impl Pipeline {
         }
         storing.dialect = self.dialect;
         self.submit(purpose, db, key, tally, |out| {
-            value.put_store(out, key, storing)
+            storing.put_value(out, key, &value)
         })
     }
 

@@ -8,8 +8,8 @@ use super::commands::{Replay, is_script, request, with_args};
 use super::expiry::TimeArgument;
 use super::verify::{KeyState, hash};
 use crate::ToolError;
-use crate::value::{Decoded, Entry};
 use shards::command::{COMMANDS_BY_NUMBER, Call, Command, Handler, Resolved, keys_of, resolve};
+use shards::rdb::{Decoded, Entry};
 use shards::shard::Cursor;
 use shards::{Db, KeySeed, Shard, ShardConfig};
 use std::collections::HashSet;
@@ -62,15 +62,12 @@ impl Reference {
     pub(super) fn store(&mut self, entry: &Entry<'_>) -> Result<(), ToolError> {
         if self.samples(entry.key) {
             let mut raw = Vec::new();
-            entry.value.put_store(
-                &mut raw,
-                entry.key,
-                upstream::Storing {
-                    expires_at_ms: entry.expires_at_ms,
-                    replaces: true,
-                    ..Default::default()
-                },
-            );
+            let storing = upstream::Storing {
+                expires_at_ms: entry.expires_at_ms,
+                replaces: true,
+                ..Default::default()
+            };
+            storing.put_value(&mut raw, entry.key, &entry.value);
             self.call(entry.db, &raw)?;
         }
         Ok(())
@@ -109,7 +106,10 @@ impl Reference {
         let Ok(Some((Value::Bulk(payload), _))) = Value::take(&reply) else {
             return None;
         };
-        Some(KeyState::of(&Decoded::of(&payload)?.value(), expires_at_ms))
+        Some(KeyState::of(
+            &shards::rdb::decode(&payload).ok()?.value(),
+            expires_at_ms,
+        ))
     }
 
     fn db(&self, db: u32) -> Option<Db> {

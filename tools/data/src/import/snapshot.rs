@@ -6,9 +6,9 @@ use super::{Import, verify};
 use crate::ToolError;
 use crate::deployment::Failure;
 use crate::search_indexes::{self, Command};
-use crate::value::{Entry, extension_of};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use shards::rdb::Entry;
 use shards::rdb::{self, Item, ReadError, Reader};
 use std::io::BufRead;
 use upstream::{search_definition, stream_database};
@@ -49,24 +49,16 @@ impl Import {
                 db,
                 key,
                 value: rdb::Value::Other(kind),
-                expires_at_ms,
+                ..
             }) => {
                 if !self.filter.includes(key) {
                     self.position.tally.filtered += 1;
-                } else if let Some((key, value)) = extension_of(reader) {
-                    let entry = Entry {
-                        db,
-                        key,
-                        value: value.value(),
-                        expires_at_ms,
-                    };
-                    store(self, entry)?;
                 } else {
                     let label = (!self.is_startup).then(|| reader.key_label());
                     self.skip_key(db, reader.type_name(kind), label, kind.reason());
                 }
             }
-            Item::Key(entry) => store(self, entry.into())?,
+            Item::Key(entry) => store(self, entry)?,
             Item::End => return Ok(false),
         }
         Ok(true)

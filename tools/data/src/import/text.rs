@@ -3,7 +3,6 @@
 
 use super::table::{self, KeyTemplate};
 use crate::export::formats::Format;
-use crate::value::{Decoded, Entry};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::de::{MapAccess, Visitor};
@@ -11,6 +10,7 @@ use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 use shards::json::Document;
 use shards::rdb;
+use shards::rdb::{Decoded, Entry};
 use shards::{EntryId, Kind};
 use std::io::{self, BufRead, Read};
 use std::path::Path;
@@ -203,7 +203,7 @@ fn read_table(
         visit(Entry {
             db: 0,
             key: key.as_bytes(),
-            value: hash.value().into(),
+            value: hash.value(),
             expires_at_ms: None,
         })
     })
@@ -418,7 +418,7 @@ fn decode(
         .transpose()?;
     let mut value = decode_value(&kind, value.ok_or("the value is missing")?, &bytes)?;
     if let Some(payload) = &payload {
-        let full = Decoded::of(payload).ok_or("the dump column is corrupt")?;
+        let full = rdb::decode(payload).map_err(|_| "the dump column is corrupt")?;
         if !crate::export::formats::same_elements(&full.value(), &value.value()) {
             return Err(
                 "the value differs from the dump column; clear the dump to import the edited value"
@@ -455,7 +455,7 @@ fn decode_value(
     };
     let mut elements = Vec::new();
     let kind = match kind {
-        "" | "string" => return Ok(Decoded::Basic(rdb::Decoded::String(bytes(text)?.into()))),
+        "" | "string" => return Ok(Decoded::String(bytes(text)?.into())),
         _ if is_document_type(kind) => {
             let describe = |error: shards::json::Error| {
                 format!("{} of the value", without_generic_code(&error.to_string()))
@@ -465,10 +465,10 @@ fn decode_value(
                 .map_err(describe);
         }
         "bloom" => {
-            let filter = shards::bloom::OwnedFilter::from_dump(&from_base64(&text)?);
-            return Ok(Decoded::Bloom(
-                filter.ok_or("the value is not the dump of a Bloom filter")?,
-            ));
+            return match rdb::decode(&from_base64(&text)?) {
+                Ok(Decoded::Bloom(filter)) => Ok(Decoded::Bloom(filter)),
+                _ => Err("the value is not the dump of a Bloom filter".into()),
+            };
         }
         "list" | "set" => {
             elements = all(serde_json::from_str(&text).map_err(malformed)?)?;
@@ -505,7 +505,7 @@ fn decode_value(
                     all(fields)?,
                 ));
             }
-            return Ok(Decoded::Basic(rdb::Decoded::stream(&entries)?));
+            return Ok(Decoded::stream(&entries)?);
         }
         _ => {
             return Err(format!(
@@ -513,15 +513,13 @@ fn decode_value(
             ));
         }
     };
-    Ok(Decoded::Basic(rdb::Decoded::from_elements(
-        kind, &elements,
-    )?))
+    Ok(Decoded::from_elements(kind, &elements)?)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::value::Value;
+    use shards::rdb::Value;
 
     fn strings(format: Format, text: &[u8]) -> Result<Vec<String>, TextError> {
         let mut found = Vec::new();

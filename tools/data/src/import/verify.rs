@@ -3,10 +3,10 @@
 use super::Import;
 use super::expiry::real_time;
 use crate::deployment::Deployment;
-use crate::value::{Decoded, Value};
 use crate::{ToolError, now_ms};
 use shards::Kind;
 use shards::json;
+use shards::rdb::{Decoded, Value};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use upstream::Answer;
 
@@ -146,9 +146,11 @@ impl KeyState {
             expires_at_ms: None,
         };
         let mut states = servers.query(db, &[b"DUMP"], keys, |reply| match reply {
-            Answer::Bulk(payload) => Decoded::of(&payload).map_or(KeyState::Unsupported, |value| {
-                KeyState::of(&value.value(), None)
-            }),
+            Answer::Bulk(payload) => shards::rdb::decode(&payload)
+                .ok()
+                .map_or(KeyState::Unsupported, |value| {
+                    KeyState::of(&value.value(), None)
+                }),
             Answer::Null => KeyState::Absent,
             _ => UNKNOWN,
         })?;

@@ -7,7 +7,7 @@ use super::verify::{KeyState, Verdict};
 use super::{Go, Import};
 use crate::ToolError;
 use crate::deployment::Scan;
-use crate::value::{Entry, extension_of};
+use shards::rdb::Entry;
 use shards::rdb::{self, Item, ReadError, Reader};
 use upstream::{Next, Requests};
 
@@ -41,22 +41,11 @@ impl Import {
                         ),
                     };
                     match reader.next().map_err(unreadable)? {
-                        Item::Key(rdb::Entry {
-                            db,
+                        Item::Key(Entry {
                             value: rdb::Value::Other(_),
-                            expires_at_ms,
                             ..
-                        }) => {
-                            if let Some((key, value)) = extension_of(&reader) {
-                                expect(Entry {
-                                    db,
-                                    key,
-                                    value: value.value(),
-                                    expires_at_ms,
-                                })?;
-                            }
-                        }
-                        Item::Key(entry) => expect(entry.into())?,
+                        }) => {}
+                        Item::Key(entry) => expect(entry)?,
                         _ => {}
                     }
                 }

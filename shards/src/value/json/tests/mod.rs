@@ -112,13 +112,11 @@ fn dump_is_the_module_value_of_redis() {
         &string(100),
         &object(300, |n| nested(n % 5, "1e5")),
     ] {
-        assert_eq!(
-            Document::from_dump(&Document::parse(text.as_bytes()).unwrap().dump())
-                .unwrap()
-                .root()
-                .to_json(),
-            text
-        );
+        let payload = Document::parse(text.as_bytes()).unwrap().dump();
+        let Ok(crate::rdb::Decoded::Json(document)) = crate::rdb::decode(&payload) else {
+            panic!("not a document: {text}");
+        };
+        assert_eq!(document.root().to_json(), text);
     }
 }
 
