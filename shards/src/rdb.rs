@@ -106,7 +106,7 @@ impl<'a> Decoded<'a> {
     pub fn collection(&self) -> Option<Collection<'_>> {
         match self.value() {
             Value::Collection(collection) => Some(collection),
-            Value::String(_) | Value::Other(_) => None,
+            _ => None,
         }
     }
 }

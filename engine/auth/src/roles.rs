@@ -37,7 +37,7 @@ const BUILT_IN: &[(&str, &str)] = &[
 /// A role's name and permissions.
 type Role = (Box<[u8]>, Arc<Permissions>);
 
-const NO_SUCH_ROLE: BadRule = "The role does not exist";
+const NO_SUCH_ROLE: BadRule = BadRule::Invalid("The role does not exist");
 
 /// All roles by name.
 #[derive(Clone, Debug)]

@@ -19,8 +19,10 @@ const PREFIX: &str = "cwt_";
 /// Random bytes in a token.
 const SECRET_BYTES: usize = 32;
 
-const BAD_TOKEN: BadRule = "A token must have the form name:hash or name:hash:seconds, where hash \
-    is its SHA-256 in 64 lowercase hexadecimal digits";
+const BAD_TOKEN: BadRule = BadRule::Invalid(
+    "A token must have the form name:hash or name:hash:seconds, where hash \
+    is its SHA-256 in 64 lowercase hexadecimal digits",
+);
 
 /// The SHA-256 hash of a token.
 pub(crate) type TokenHash = [u8; 32];

@@ -7,9 +7,11 @@ use std::mem;
 use std::ops::Bound;
 
 const NO_SUCH_PASSWORD: BadRule =
-    "The password you are trying to remove from the user does not exist";
-const BAD_HASH: BadRule = "The password hash must be exactly 64 characters and contain only \
-    lowercase hexadecimal characters";
+    BadRule::Invalid("The password you are trying to remove from the user does not exist");
+const BAD_HASH: BadRule = BadRule::Invalid(
+    "The password hash must be exactly 64 characters and contain only \
+    lowercase hexadecimal characters",
+);
 
 /// An ACL user, indexed by name in [`super::Users`].
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -11,7 +11,7 @@ use super::token::TokenHash;
 use super::user::RuleError;
 use super::{DEFAULT_USER, Defaults, Password, Roles, Token, User, VerifiedIdentity, read_token};
 use crate::{Secret, UserSettings};
-use shards::acl::{Permissions, UNKNOWN_COMMAND};
+use shards::acl::{BadRule, Permissions};
 use shards::system::Records;
 use std::collections::{BTreeMap, HashSet};
 use std::fs::{self, File};
@@ -446,7 +446,7 @@ impl Users {
                     format!("{location}: Unmatched parenthesis in selector definition. ")
                         .as_bytes(),
                 ),
-                Err(RuleError::Rule(rule, why)) if why == UNKNOWN_COMMAND => {
+                Err(RuleError::Rule(rule, why @ BadRule::UnknownCommand)) => {
                     let parts = [
                         location.as_bytes(),
                         b": Error in applying operation '",

@@ -119,6 +119,6 @@ impl<S: Read + Write> Peer<S> {
     pub fn accepts_use_counts(&mut self) -> Result<bool, UpstreamError> {
         // A server that has understood the options goes on to refuse the TTL.
         let answer = self.probe(&[b"RESTORE", b"probe", b"-1", b"", b"REPLACE", b"USES", b"0"])?;
-        Ok(matches!(answer, Answer::Error(text) if text.contains("Invalid TTL")))
+        Ok(matches!(answer, Answer::Error(text) if text == wire::error::NEGATIVE_TTL))
     }
 }

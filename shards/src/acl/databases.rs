@@ -7,7 +7,7 @@ use super::{BadRule, SYNTAX};
 use crate::{Db, number};
 use std::fmt;
 
-const NO_SUCH_DATABASE: BadRule = "The provided database ID is out of range";
+const NO_SUCH_DATABASE: BadRule = BadRule::Invalid("The provided database ID is out of range");
 
 /// One item of a `db=` rule.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -52,11 +52,31 @@ pub enum Denial {
     Setting(usize),
 }
 
-/// The Redis-compatible error text for an invalid rule.
-pub type BadRule = &'static str;
+/// Why a rule is invalid.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BadRule {
+    /// A command or a category that does not exist.
+    UnknownCommand,
+    /// Any other cause, with its text.
+    Invalid(&'static str),
+}
 
-/// A command or a category that does not exist.
-pub const UNKNOWN_COMMAND: BadRule = "Unknown command or category name in ACL";
+impl BadRule {
+    /// The Redis-compatible error text.
+    pub fn text(self) -> &'static str {
+        match self {
+            BadRule::UnknownCommand => "Unknown command or category name in ACL",
+            BadRule::Invalid(text) => text,
+        }
+    }
+}
+
+impl std::fmt::Display for BadRule {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(self.text())
+    }
+}
+
 /// Name prefixes of the settings that control who may access the server.
 const ACCESS_SETTING_PREFIXES: &[&str] = &[
     "acl",
@@ -68,7 +88,7 @@ const ACCESS_SETTING_PREFIXES: &[&str] = &[
     "tls-ca-",
 ];
 /// A malformed rule.
-pub const SYNTAX: BadRule = "Syntax error";
+pub const SYNTAX: BadRule = BadRule::Invalid("Syntax error");
 
 impl Permissions {
     /// The permissions of a new user: none, except for access to all channels if `all_channels` is

@@ -5,9 +5,7 @@
 //! resulting bit set.
 
 use super::databases::{Databases, DbGrant};
-use super::{
-    BadRule, Denial, Find, OrderedMap, Reach, SYNTAX, UNKNOWN_COMMAND, channels_of, prefix_of,
-};
+use super::{BadRule, Denial, Find, OrderedMap, Reach, SYNTAX, channels_of, prefix_of};
 use crate::Db;
 use crate::command::spec::KeyAccesses;
 use crate::command::table::{COMMAND_COUNT, COMMANDS_BY_NUMBER, find_full};
@@ -19,13 +17,18 @@ use std::ops::Bound;
 use std::sync::Arc;
 use wire::Args;
 
-const ALL_KEYS_ALREADY: BadRule = "Adding a pattern after the * pattern (or the 'allkeys' flag) is \
+const ALL_KEYS_ALREADY: BadRule = BadRule::Invalid(
+    "Adding a pattern after the * pattern (or the 'allkeys' flag) is \
     not valid and does not have any effect. Try 'resetkeys' to start with an empty list of \
-    patterns";
-const ALL_CHANNELS_ALREADY: BadRule = "Adding a pattern after the * pattern (or the 'allchannels' \
+    patterns",
+);
+const ALL_CHANNELS_ALREADY: BadRule = BadRule::Invalid(
+    "Adding a pattern after the * pattern (or the 'allchannels' \
     flag) is not valid and does not have any effect. Try 'resetchannels' to start with an empty \
-    list of channels";
-const ARGUMENT_OF_SUBCOMMAND: BadRule = "Allowing first-arg of a subcommand is not supported";
+    list of channels",
+);
+const ARGUMENT_OF_SUBCOMMAND: BadRule =
+    BadRule::Invalid("Allowing first-arg of a subcommand is not supported");
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Selector {
@@ -126,7 +129,7 @@ impl Selector {
                 }
                 [b'+', name @ ..] => return self.add_command(name),
                 [b'-', name @ ..] => {
-                    let (number, _) = find_full(name).ok_or(UNKNOWN_COMMAND)?;
+                    let (number, _) = find_full(name).ok_or(BadRule::UnknownCommand)?;
                     self.put_command(number, false);
                 }
                 _ => return Err(SYNTAX),
@@ -182,7 +185,7 @@ impl Selector {
     }
 
     fn put_category(&mut self, name: &[u8], allow: bool) -> Result<(), BadRule> {
-        let category = Category::named(name).ok_or(UNKNOWN_COMMAND)?;
+        let category = Category::named(name).ok_or(BadRule::UnknownCommand)?;
         self.record_rule(&format!("@{}", category.name()), allow);
         for (number, command) in COMMANDS_BY_NUMBER.iter().enumerate() {
             if command.categories_all().has(category) {
@@ -196,13 +199,13 @@ impl Selector {
     /// lower case.
     fn add_command(&mut self, name: &[u8]) -> Result<(), BadRule> {
         let Some(bar) = name.iter().rposition(|byte| *byte == b'|') else {
-            let (number, _) = find_full(name).ok_or(UNKNOWN_COMMAND)?;
+            let (number, _) = find_full(name).ok_or(BadRule::UnknownCommand)?;
             self.put_command(number, true);
             return Ok(());
         };
         let container = &name[..bar];
         let argument = &name[bar + 1..];
-        let (number, command) = find_full(container).ok_or(UNKNOWN_COMMAND)?;
+        let (number, command) = find_full(container).ok_or(BadRule::UnknownCommand)?;
         if container.contains(&b'|') {
             return Err(ARGUMENT_OF_SUBCOMMAND);
         }
@@ -210,7 +213,7 @@ impl Selector {
             return Err(SYNTAX);
         }
         if !command.subcommands.is_empty() {
-            let (number, _) = find_full(name).ok_or(UNKNOWN_COMMAND)?;
+            let (number, _) = find_full(name).ok_or(BadRule::UnknownCommand)?;
             self.put_command(number, true);
             return Ok(());
         }

@@ -428,16 +428,16 @@ fn invalid_rules_fail_without_side_effects() {
     const ALL_KEYS: &str =
         "Adding a pattern after the * pattern (or the 'allkeys' flag) is not valid";
     for (rule, expected) in [
-        ("+nosuch", UNKNOWN_COMMAND),
-        ("-nosuch", UNKNOWN_COMMAND),
-        ("+@nosuch", UNKNOWN_COMMAND),
-        ("+config|nosuch", UNKNOWN_COMMAND),
-        ("-config|nosuch", UNKNOWN_COMMAND),
-        ("+get|a|b", UNKNOWN_COMMAND),
-        ("-get|a", UNKNOWN_COMMAND),
+        ("+nosuch", BadRule::UnknownCommand),
+        ("-nosuch", BadRule::UnknownCommand),
+        ("+@nosuch", BadRule::UnknownCommand),
+        ("+config|nosuch", BadRule::UnknownCommand),
+        ("-config|nosuch", BadRule::UnknownCommand),
+        ("+get|a|b", BadRule::UnknownCommand),
+        ("-get|a", BadRule::UnknownCommand),
         (
             "+config|get|timeout",
-            "Allowing first-arg of a subcommand is not supported",
+            BadRule::Invalid("Allowing first-arg of a subcommand is not supported"),
         ),
         ("+get|", SYNTAX),
         ("nonsense", SYNTAX),
@@ -448,27 +448,39 @@ fn invalid_rules_fail_without_side_effects() {
         ("db=a/b", SYNTAX),
         ("db=0,,1", SYNTAX),
         ("db=0,", SYNTAX),
-        ("db=-1", "The provided database ID is out of range"),
-        ("db=65536", "The provided database ID is out of range"),
+        (
+            "db=-1",
+            BadRule::Invalid("The provided database ID is out of range"),
+        ),
+        (
+            "db=65536",
+            BadRule::Invalid("The provided database ID is out of range"),
+        ),
         ("%~a", SYNTAX),
         ("%X~a", SYNTAX),
         ("%RR~a", SYNTAX),
         ("%R", SYNTAX),
-        ("(~* ~a)", ALL_KEYS),
+        ("(~* ~a)", BadRule::Invalid(ALL_KEYS)),
         (
             "(&* &a)",
-            "Adding a pattern after the * pattern (or the 'allchannels' flag) is not valid",
+            BadRule::Invalid(
+                "Adding a pattern after the * pattern (or the 'allchannels' flag) is not valid",
+            ),
         ),
     ] {
         let mut user = permissions("+get ~x");
         let actual = user.apply(rule.as_bytes(), false).expect_err(rule);
-        assert!(actual.starts_with(expected), "{rule}: {actual}");
+        assert!(
+            actual.text().starts_with(expected.text()),
+            "{rule}: {actual}"
+        );
         assert_eq!(user, permissions("+get ~x"), "{rule}");
     }
     assert!(
         permissions("~*")
             .apply(b"~a", false)
             .expect_err("all keys are already allowed")
+            .text()
             .starts_with(ALL_KEYS)
     );
 }

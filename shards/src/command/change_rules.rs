@@ -1,6 +1,5 @@
 //! The writes that a namespace with links, counters or sinks refuses.
 
-use super::Category;
 use super::changes::{other_db, written_keys};
 use super::properties::{Action, Attribute, KeyspaceAction};
 use super::{Category, Command, Flags, KeyAccess, Spread};

@@ -31,7 +31,7 @@ pub fn restore(shard: &mut Shard, call: &mut Call<'_, '_>) {
     }
     let expiry = match call.integer_at(2) {
         None => return,
-        Some(..0) => return call.reply.error("ERR Invalid TTL value, must be >= 0"),
+        Some(..0) => return call.reply.error(wire::error::NEGATIVE_TTL),
         Some(0) => Expiry::Never,
         Some(ttl) if options.absolute => Expiry::At(Deadline(ttl as u64)),
         Some(ttl) => Expiry::At(Deadline(

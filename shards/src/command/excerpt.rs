@@ -58,17 +58,15 @@ impl Shard {
                 ];
                 elements(Kind::Set, members.into_iter().flatten().map(Element::Text))
             }
-            (_, Some(Kind::List)) if command.spread == Spread::Move => {
-                list_ends(self, db, key, now)?
-            }
+            (_, Kind::List) if command.spread == Spread::Move => list_ends(self, db, key, now)?,
             _ if transfer == Transfer::Member || command.spread == Spread::Move => Content::Opaque,
-            (_, Some(Kind::String)) if is_on_strings || takes_any_type => {
+            (_, Kind::String) if is_on_strings || takes_any_type => {
                 Content::Record(self.export(db, key, now)?)
             }
             _ if is_on_strings => Content::Opaque,
-            (_, Some(Kind::String | Kind::Stream)) => Content::Opaque,
+            (_, Kind::String | Kind::Stream) => Content::Opaque,
             // An extension type cannot be read in place.
-            (_, Some(kind)) if found.is_large => Content::InPlace(kind),
+            (_, kind) if found.is_large && kind.is_core() => Content::InPlace(kind),
             _ => Content::Record(self.export(db, key, now)?),
         };
         Some(Excerpt::new(

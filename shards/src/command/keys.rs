@@ -3,7 +3,7 @@
 use super::validate::CopyOptions;
 use super::{Call, errors};
 use crate::key::{Db, Key};
-use crate::shard::{Kind, Shard};
+use crate::shard::Shard;
 use crate::storage::record::Record;
 
 /// `DEL key [key ...]` and `UNLINK`. They are identical here, because a shard always frees large

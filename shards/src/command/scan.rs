@@ -10,7 +10,6 @@ use crate::collection::elements::Elements;
 use crate::glob;
 use crate::key::Db;
 use crate::shard::{Cursor, Kind, Shard};
-use crate::storage::record::Kind;
 use crate::storage::record::Record;
 use crate::value::Type;
 use wire::slot::Slot;

@@ -153,7 +153,7 @@ impl SinkKeys for PartitionKeys<'_> {
 
         reply.array(5 + usize::from(has_own_deadline) + usize::from(item_prefix.is_some()));
         reply.bulk(key.bytes);
-        reply.bulk(value_type.name().as_bytes());
+        reply.bulk(value_type.kind().name().as_bytes());
         reply.integer(unix_ms(ends_at));
         reply.integer(read_command.is_none().into());
         run_read(

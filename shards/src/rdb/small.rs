@@ -28,7 +28,7 @@ pub(super) fn read(kind: Kind, mut encoded: &[u8], limits: &PackLimits) -> Optio
         Kind::Set => (Layout::Plain, limits.set),
         Kind::Hash => (Layout::Pairs, limits.hash),
         Kind::SortedSet => (Layout::Scored, limits.sorted_set),
-        Kind::String | Kind::Stream => return None,
+        _ => return None,
     };
     // With such a limit, only text can be too long.
     if count > count_max || text_bytes_max < I64_BYTES_MAX {

@@ -53,9 +53,10 @@ fn add_record(digest: &mut Digest, shard: &Shard, db: Db, handle: Handle, cutoff
     if !record.is_over(cutoff_ms)
         && let Some(value) = shard.digest_of_raw(db, shard.raw_record(handle), b"", cutoff_ms)
     {
-        let type_code = record
-            .core_kind()
-            .map_or(EXTENSION_TYPE_CODE, |kind| kind as u64);
+        let type_code = match record.kind() {
+            kind if kind.is_core() => kind as u64,
+            _ => EXTENSION_TYPE_CODE,
+        };
         let value = value.wrapping_add(type_code);
         digest.add(db, record.key, &value.to_le_bytes());
         digest.keys += 1;

@@ -74,7 +74,7 @@ impl Kind {
     }
 
     /// Whether a [`Tag`] identifies it.
-    const fn is_core(self) -> bool {
+    pub(crate) const fn is_core(self) -> bool {
         (self as u8) < KIND_EXTENSION
     }
 }

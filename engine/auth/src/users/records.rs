@@ -166,7 +166,7 @@ impl Users {
         }
         let Some(Password::Sha256(hash)) = name.strip_prefix(REVOKED).and_then(Password::parse)
         else {
-            return Err("unknown record type; use a newer release");
+            return Err(BadRule::Invalid("unknown record type; use a newer release"));
         };
         Arc::make_mut(&mut self.revoked)
             .insert(hash, shards::number::parse_u64(value).ok_or(SYNTAX)?);

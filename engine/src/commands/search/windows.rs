@@ -14,6 +14,7 @@ use replication::Network;
 use search::{Error, Partial, Partitions, Plan, Result, Stream};
 use std::sync::mpsc;
 use wire::Reply;
+use wire::error::Code;
 
 /// An aggregation in progress, and the cursor for its rows.
 pub(super) struct Streaming {
@@ -25,7 +26,8 @@ pub(super) struct Streaming {
 
 /// Whether a query that has failed with this error must run again as a stream.
 pub(super) fn is_needed(plan: &Plan, error: &[u8]) -> bool {
-    error.starts_with(b"TOOLARGE") && plan.can_stream() && plan.partial.is_none()
+    let code = Code::of(&String::from_utf8_lossy(error));
+    code == Code::TooLarge && plan.can_stream() && plan.partial.is_none()
 }
 
 impl Streaming {

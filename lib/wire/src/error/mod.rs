@@ -34,6 +34,8 @@ pub const NOT_INT32: &str =
     "ERR value is out of range, value must between -2147483648 and 2147483647";
 /// The text of [`ServerError::DatabaseOutOfRange`].
 pub const DB_OUT_OF_RANGE: &str = "ERR DB index is out of range";
+/// The TTL of a `RESTORE` is negative.
+pub const NEGATIVE_TTL: &str = "ERR Invalid TTL value, must be >= 0";
 const DATABASE_DENIED: &str = "NOPERM No permissions to access database";
 const LIBRARY_NOT_FOUND: &str = "ERR Library not found";
 const NOT_REPLICA_SET: &str =
