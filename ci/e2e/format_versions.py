@@ -1,17 +1,19 @@
-"""The fixtures of versions 2 to 5 open whole, a version 1 directory is upgraded, and a later version is refused unchanged."""
+"""The fixtures of versions 2 to 7 open whole, a version 1 directory is upgraded, and a later version is refused unchanged."""
 
 import json
 import subprocess
 from pathlib import Path
 
-from e2e.released import CI, check_directory, check_services
+from e2e.released import CI, check_directory, check_services, member_flags
 from judge.commands import run_script
+from judge.polling import wait_for
 from judge.program import COREWHEEL, durable_server
 from judge.suite import run_functions, temporary_directory, with_fixture
 
 HEADER_COPIES = (0, 2048)
 VERSION_OFFSET = 8
 CRC_OFFSET = 84
+POLICIES_OF_LEVEL_7 = {"pages": "allkeys-adaptive", "logs": "allkeys-lrm", "codes": "volatile-lrm"}
 
 
 def unpack(fixture: str, root: Path) -> None:
@@ -69,6 +71,31 @@ def incremental_snapshots_open(root: Path) -> None:
         check_directory(root / name, expected, *flags, has_namespace=False)
 
 
+def namespace_policies_open(root: Path) -> None:
+    unpack("formats/v7.tar.xz", root)
+    with durable_server(root / "plain", 3) as server, server.client() as client:
+        for name, policy in POLICIES_OF_LEVEL_7.items():
+            assert policy.encode() in client.call("NAMESPACE", "INFO", name)
+            run_script(server, f"SELECT {name}; GET key => {name}")
+
+
+def namespace_policies_wait_for_level_7(root: Path) -> None:
+    unpack("released/d71d656/services.tar.xz", root)
+    with durable_server(root / "member", 2, *member_flags()) as server, server.client(timeout=60) as client:
+        wait_for("a leader", lambda: client.call("SET", "key", "value") == b"OK")
+        assert isinstance(client.call("NAMESPACE", "CREATE", "old", "eviction", "allkeys-lru"), int)
+        for policy in POLICIES_OF_LEVEL_7.values():
+            for command in (
+                ["NAMESPACE", "CREATE", "new", "eviction", policy],
+                ["NAMESPACE", "CONFIG", "old", "eviction", policy],
+                ["CONFIG", "SET", "namespaces", f"9 name=new eviction={policy}"],
+            ):
+                assert "UPGRADE" in str(client.call(*command)), command
+        subprocess.run([COREWHEEL, "cluster", "finalize-upgrade", "--yes", "-p", str(server.port)], check=True)
+        for policy in POLICIES_OF_LEVEL_7.values():
+            assert client.call("NAMESPACE", "CONFIG", "old", "eviction", policy) == b"OK"
+
+
 def version_1_is_upgraded(root: Path) -> None:
     unpack("released/0.1.0/data.tar.xz", root)
     directory = root / "plain"
@@ -78,7 +105,7 @@ def version_1_is_upgraded(root: Path) -> None:
     with durable_server(directory, 2) as server:
         run_script(server, "SET k v; SAVE")
     written = {path: data[VERSION_OFFSET] for path, data in data_files(directory).items() if data != before.get(path)}
-    assert written.pop(directory / "node") == 6 and set(written.values()) == {3}, written
+    assert written.pop(directory / "node") == 7 and set(written.values()) == {3}, written
 
 
 def a_later_version_is_refused(root: Path) -> None:
@@ -103,6 +130,8 @@ if __name__ == "__main__":
         json_documents_open,
         plugins_and_imports_open,
         incremental_snapshots_open,
+        namespace_policies_open,
+        namespace_policies_wait_for_level_7,
         version_1_is_upgraded,
         a_later_version_is_refused,
     ]

@@ -92,6 +92,7 @@ impl<K: Kernel> CommandContext<'_, K> {
             read_through::check(self.shared().catalog.get().changes(), &next)
                 .map_err(|why| format!("ERR CONFIG SET failed - {why}"))?;
             if next.namespaces != now.namespaces {
+                self.check_namespace_level(&next.namespaces)?;
                 self.update_db_rules(
                     now,
                     &next,

@@ -13,9 +13,11 @@ use config::settings::Settings;
 use netio::Kernel;
 use persistence::records::read_through;
 use replication::GroupId;
+use shards::Eviction;
 use shards::command::{errors, find};
 use shards::shard::Cursor;
 use shards::stores::{Access, KeyRange, Tally};
+use shards::wal::FeatureLevel;
 use shards::{Db, Kind, number};
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -88,7 +90,7 @@ pub(super) fn create<K: Kernel>(
                     reply.integer(i64::from(chosen.0))
                 })),
             ),
-            Err(why) => reply.error(&format!("ERR {why}")),
+            Err(error) => reply.error(&error),
         }
     });
     ctx.scatter(CoreQuery::Stats, then);
@@ -119,7 +121,7 @@ pub(super) fn configure<K: Kernel>(
             next,
             ctx.after_users_apply(Box::new(|_, _, reply| reply.ok())),
         ),
-        Err(why) => reply.error(&format!("ERR {why}")),
+        Err(error) => reply.error(&error),
     }
 }
 
@@ -169,7 +171,7 @@ pub(super) fn remove<K: Kernel>(
                 })),
             );
         }
-        Err(why) => reply.error(&format!("ERR {why}")),
+        Err(error) => reply.error(&error),
     }
 }
 
@@ -514,7 +516,7 @@ fn settings_from(args: Args<'_>, from: usize) -> Option<Vec<(String, String)>> {
 
 impl<K: Kernel> CommandContext<'_, K> {
     /// Changes the definitions, and revokes access to `dropped`. Returns the settings to send to
-    /// every core.
+    /// every core, or the error reply.
     fn change_namespaces(
         &self,
         dropped: Option<Db>,
@@ -522,13 +524,33 @@ impl<K: Kernel> CommandContext<'_, K> {
     ) -> Result<Arc<Settings>, String> {
         self.shared().settings.change(self.settings(), |now| {
             let mut namespaces = now.namespaces.clone();
-            change(&mut namespaces)?;
+            let generic = |why| format!("ERR {why}");
+            change(&mut namespaces).map_err(generic)?;
+            self.check_namespace_level(&namespaces)?;
             let mut next = Settings::clone(now);
-            next.set_namespaces(namespaces)?;
-            read_through::check(self.shared().catalog.get().changes(), &next)?;
+            next.set_namespaces(namespaces).map_err(generic)?;
+            read_through::check(self.shared().catalog.get().changes(), &next).map_err(generic)?;
             self.update_db_rules(now, &next, dropped);
             Ok(Arc::new(next))
         })
+    }
+
+    /// Refuses definitions that a member at the feature level in use could not parse. Returns the
+    /// error reply.
+    pub(super) fn check_namespace_level(&self, namespaces: &Namespaces) -> Result<(), String> {
+        use Eviction::{AllKeysAdaptive, AllKeysLrm, VolatileLrm};
+        let mut policies = namespaces.iter().filter_map(|each| each.eviction);
+        let is_new =
+            |policy: &Eviction| matches!(policy, AllKeysAdaptive | AllKeysLrm | VolatileLrm);
+        let Some(policy) = policies.find(is_new) else {
+            return Ok(());
+        };
+        let feature = format!("{} for a namespace", policy.name());
+        let allowed = self
+            .shared()
+            .feature_level()
+            .require(FeatureLevel::V7, &feature);
+        allowed.map_err(|error| error.to_string())
     }
 
     /// Adapts the `db=` rules to changed namespaces. Call it within the change of the settings, so

@@ -21,11 +21,13 @@ impl FeatureLevel {
     pub const V5: FeatureLevel = FeatureLevel(5);
     /// The formats of 0.3.0.
     pub const V6: FeatureLevel = FeatureLevel(6);
+    /// The formats of 0.4.0.
+    pub const V7: FeatureLevel = FeatureLevel(7);
     /// The level of the previous release, and the lowest at which this build serves clients or
     /// accepts a peer. It opens the data of lower levels, and raises them to this one.
     pub const OLDEST: FeatureLevel = FeatureLevel::V6;
     /// The highest, which standalone servers and new clusters use.
-    pub const LATEST: FeatureLevel = FeatureLevel::V6;
+    pub const LATEST: FeatureLevel = FeatureLevel::V7;
 
     /// Refuses `feature` unless this level, the one in use, is at least `needed`.
     pub fn require(self, needed: FeatureLevel, feature: &str) -> Result<()> {
