@@ -315,9 +315,6 @@ mod tests {
             read(b"", b"corewheel: no room\n", false),
             Err(BackupError::Failed("no room".to_owned()))
         );
-        assert!(matches!(
-            read(b"{}", b"", true),
-            Err(BackupError::Failed(_))
-        ));
+        std::assert_matches!(read(b"{}", b"", true), Err(BackupError::Failed(_)));
     }
 }

@@ -52,7 +52,7 @@ pub(crate) fn bytes(text: &str) -> Result<usize, String> {
 
 /// A rate per second. A trailing `/s` is allowed.
 pub(crate) fn rate(text: &str) -> Result<f64, String> {
-    let bare = text.strip_suffix("/s").unwrap_or(text);
+    let bare = text.trim_suffix("/s");
     let (number, unit) = split(bare)?;
     let scale = match unit.to_ascii_lowercase().as_str() {
         "" => 1.0,

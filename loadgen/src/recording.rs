@@ -208,7 +208,7 @@ impl Line {
             1700000000.000001 [0 127.0.0.1:50000] \"GET\" \"key\"";
         let text = text.trim_ascii();
         // A capture from a raw socket has the marker of a simple string.
-        let text = text.strip_prefix(b"+").unwrap_or(text);
+        let text = text.trim_prefix(b"+");
         if text.is_empty() || text == b"OK" {
             return Ok(None);
         }

@@ -269,7 +269,7 @@ fn rounded(value: u128, sticky: bool, exponent: i32) -> LongDouble {
     if value == 0 {
         return LongDouble::ZERO;
     }
-    let bits = u128::BITS - value.leading_zeros();
+    let bits = value.bit_width();
     let (mut mantissa, mut exponent) = if bits <= u64::BITS {
         (
             (value as u64) << (u64::BITS - bits),

@@ -137,11 +137,7 @@ pub(crate) fn read_files(root: &Path) -> Result<Vec<File>, String> {
             let Ok(text) = String::from_utf8(bytes) else {
                 continue;
             };
-            let relative = path
-                .strip_prefix(root)
-                .unwrap_or(&path)
-                .to_string_lossy()
-                .replace('\\', "/");
+            let relative = path.trim_prefix(root).to_string_lossy().replace('\\', "/");
             files.push(File::new(&relative, &text));
         }
     }

@@ -89,8 +89,7 @@ impl Template {
 pub(super) fn parse_identifier(text: &str) -> Parsed<String> {
     let text = text.trim();
     match text
-        .strip_prefix('"')
-        .and_then(|rest| rest.strip_suffix('"'))
+        .strip_circumfix('"', '"')
     {
         Some(quoted) => Ok(quoted.replace("\"\"", "\"")),
         None if text.is_empty() || text.contains('"') => {

@@ -452,7 +452,7 @@ impl Users {
                         b": Error in applying operation '",
                         &rule,
                         b"': ",
-                        why.as_bytes(),
+                        why.text().as_bytes(),
                         b". ",
                     ];
                     errors.extend_from_slice(&parts.concat());
@@ -508,7 +508,7 @@ impl Users {
             return Err(b"a role line requires a role name".to_vec());
         };
         if let Some(why) = role_name_error(name) {
-            return Err([b"invalid role name: ", why.as_bytes()].concat());
+            return Err([b"invalid role name: ", why.text().as_bytes()].concat());
         }
         if !seen.insert(name) {
             return Err([b"Duplicate role '", *name, b"'"].concat());
@@ -519,7 +519,7 @@ impl Users {
                 RuleError::Open(_) => b"Unmatched parenthesis in selector definition".to_vec(),
                 // Do not quote the rule: it may be a misplaced password.
                 RuleError::Rule(_, why) => {
-                    [b"Error in role declaration: ", why.as_bytes()].concat()
+                    [b"Error in role declaration: ", why.text().as_bytes()].concat()
                 }
             })
     }
@@ -597,7 +597,7 @@ fn rule_error_reply(command: &str, wrong: &RuleError) -> Vec<u8> {
             b" modifier '",
             rule.as_slice(),
             b"': ",
-            why.as_bytes(),
+            why.text().as_bytes(),
         ]
         .concat(),
     }

@@ -60,5 +60,5 @@ fn load(dir: &Path) -> Result<Option<u64>, ConfigError> {
 /// Zeros pad the line, because the file is written with direct I/O.
 fn parse(contents: &[u8]) -> Option<u64> {
     let line = str::from_utf8(contents).ok()?.trim_end_matches('\0');
-    line.strip_prefix(PREFIX)?.strip_suffix('\n')?.parse().ok()
+    line.strip_circumfix(PREFIX, '\n')?.parse().ok()
 }

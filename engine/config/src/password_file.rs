@@ -87,7 +87,7 @@ fn starts_configuration(line: &str) -> bool {
     let Some((name, _)) = line.split_once([' ', '\t', '=', ':']) else {
         return ["{", "[", "---", "<corewheel>"].contains(&line);
     };
-    let name = canonical_name(name.strip_prefix("COREWHEEL_").unwrap_or(name));
+    let name = canonical_name(name.trim_prefix("COREWHEEL_"));
     let settings = crate::catalog::descriptions().into_keys();
     let redis_directives = without_effect().chain(["include", "user"]);
     settings.chain(redis_directives).any(|known| known == name)

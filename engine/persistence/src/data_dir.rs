@@ -195,13 +195,13 @@ fn names_in(folder: &Path) -> impl Iterator<Item = String> + use<> {
 
 /// Whether `name` is a WAL segment, a generation manifest or the sync journal.
 pub(crate) fn is_log_file(name: &str) -> bool {
-    let name = name.strip_suffix(KEPT).unwrap_or(name);
+    let name = name.trim_suffix(KEPT);
     segment_of(name).is_some() || opening_generation(name).is_some() || name == JOURNAL_NAME
 }
 
 /// The core that owns the graph file with this name.
 pub(crate) fn graph_file_core(name: &str) -> Option<u16> {
-    name.strip_prefix('c')?.strip_suffix(".graph")?.parse().ok()
+    name.strip_circumfix('c', ".graph")?.parse().ok()
 }
 
 /// Creates or truncates a file. A new file is accessible only to its owner.

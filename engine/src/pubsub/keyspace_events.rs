@@ -229,7 +229,7 @@ pub(super) fn event_channel(channel: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
     ];
     let (kind, rest) = split_once(channel.strip_prefix(b"__")?, b'@')?;
     let (number, rest) = split_once(rest, b'_').unwrap_or((rest, b""));
-    let subject = rest.strip_prefix(b"_:").unwrap_or(rest);
+    let subject = rest.trim_prefix(b"_:");
     KINDS.contains(&kind).then_some((kind, number, subject))
 }
 

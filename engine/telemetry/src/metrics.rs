@@ -33,7 +33,7 @@ impl Latency {
     /// Records `count` equal durations.
     #[inline]
     pub fn record_many(&mut self, ns: u64, count: u64) {
-        let bucket = (u64::BITS - ns.leading_zeros()) as usize;
+        let bucket = ns.bit_width() as usize;
         self.buckets[bucket.min(LATENCY_BUCKETS - 1)] += count;
     }
 

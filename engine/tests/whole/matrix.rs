@@ -155,10 +155,7 @@ fn commands_denied_by_dryrun_are_rejected() {
                 continue;
             }
             let reply = world.ask(&mut client, &line);
-            assert!(
-                matches!(&reply, Value::Error(why) if why.contains("NOPERM ")),
-                "{user}: {line}: {reply}"
-            );
+            std::assert_matches!(&reply, Value::Error(why) if why.contains("NOPERM "), "{user}: {line}: {reply}");
         }
     }
 }
@@ -184,10 +181,7 @@ fn unauthenticated_client_can_only_authenticate() {
             continue;
         }
         let reply = world.ask(&mut anonymous, &request(command));
-        assert!(
-            matches!(&reply, Value::Error(why) if why.contains("NOAUTH ")),
-            "{}: {reply}",
-            command.full_name
-        );
+        std::assert_matches!(&reply, Value::Error(why) if why.contains("NOAUTH "), "{}: {reply}",
+            command.full_name);
     }
 }

@@ -155,12 +155,12 @@ fn skewed_entries_are_recovered_when_unambiguous() {
         replay_skewed(true, "SET k 1 PX 10", "SET k 2"),
         (None, true)
     );
-    assert!(matches!(
+    std::assert_matches!(
         replay_skewed(true, "RPUSH k x", "LSET k 5 y"),
         (Some(Resolution::Skipped(_)), true)
-    ));
-    assert!(matches!(
+    );
+    std::assert_matches!(
         replay_skewed(false, "SET k 1 PX 10", "PERSIST k"),
         (Some(Resolution::Skipped(_)), false)
-    ));
+    );
 }

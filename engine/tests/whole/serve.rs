@@ -609,8 +609,7 @@ fn counts_are_summed_over_cores() {
         };
         let db = field("db0");
         let left = db
-            .strip_prefix("keys=50,expires=1,avg_ttl=")
-            .and_then(|rest| rest.strip_suffix(",subexpiry=0"))
+            .strip_circumfix("keys=50,expires=1,avg_ttl=", ",subexpiry=0")
             .expect("one database");
         assert!(
             (90_000..=100_000).contains(&left.parse::<u32>().expect("milliseconds")),
@@ -668,7 +667,7 @@ fn slowlog_covers_all_cores() {
         );
         assert!(!all.to_string().contains("secret"));
         let shape = all.parts()[0].parts();
-        assert!(matches!(
+        std::assert_matches!(
             shape,
             [
                 Value::Integer(_),
@@ -678,7 +677,7 @@ fn slowlog_covers_all_cores() {
                 Value::Bulk(_),
                 Value::Bulk(_)
             ]
-        ));
+        );
         world.ask(&mut a, "CONFIG SET slowlog-log-slower-than -1");
         world.ask(&mut a, "SLOWLOG RESET");
         assert_eq!(world.ask(&mut a, "SLOWLOG LEN").integer(), 0);
@@ -1122,9 +1121,9 @@ fn memory_stats_reports_a_breakdown() {
         }
         assert_eq!(value("allocator-rss.bytes").integer(), 0);
         assert!(world.ask(&mut a, "MEMORY USAGE k").integer() > 0);
-        assert!(matches!(
+        std::assert_matches!(
             world.ask(&mut a, "MEMORY USAGE none"),
             Value::Null | Value::NullBulk
-        ));
+        );
     }
 }

@@ -47,7 +47,7 @@ impl Address {
         if text.starts_with("rediss://") {
             return Err(invalid("TLS is not supported for this address"));
         }
-        let rest = text.strip_prefix("redis://").unwrap_or(text);
+        let rest = text.trim_prefix("redis://");
         let (user, host_port) = match rest.rsplit_once('@') {
             Some((user, _)) if user.contains(':') => {
                 return Err(invalid(
@@ -61,7 +61,7 @@ impl Address {
             ),
             None => (None, rest),
         };
-        let host_port = host_port.strip_suffix('/').unwrap_or(host_port);
+        let host_port = host_port.trim_suffix('/');
         if host_port.contains('/') {
             return Err(invalid(
                 "a database cannot be selected, since all are included",

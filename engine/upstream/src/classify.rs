@@ -152,10 +152,10 @@ mod tests {
         let mut bytes = Vec::new();
         let mut spans = Vec::new();
         put_request(&mut bytes, args);
-        assert!(matches!(
+        std::assert_matches!(
             parse(&bytes, &Limits::OPEN, &mut spans),
             Parsed::Request { .. }
-        ));
+        );
         format!(
             "{:?}",
             CommandClass::of(Args::new(&bytes, &spans)).expect("SELECT has a valid number")

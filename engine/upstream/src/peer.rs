@@ -343,7 +343,7 @@ mod tests {
             .write_all(b"-ERR unknown command\r\n-CLUSTERDOWN no leader\r\n")
             .unwrap();
         let mut peer = Peer::over(client, "source");
-        assert!(matches!(peer.probe(&[b"X"]), Ok(Answer::Error(_))));
+        std::assert_matches!(peer.probe(&[b"X"]), Ok(Answer::Error(_)));
         let error = peer.probe(&[b"X"]).unwrap_err();
         assert_eq!(error.text, "the source replied: CLUSTERDOWN no leader");
     }

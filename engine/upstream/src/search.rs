@@ -23,7 +23,7 @@ const FORMS: [(&str, &[&str]); 9] = [
 pub fn search_definition(args: Args<'_>) -> Option<Vec<&[u8]>> {
     let name = args.get(0);
     // The name has this prefix except in Redis Enterprise.
-    let name = name.strip_prefix(b"_").unwrap_or(name);
+    let name = name.trim_prefix(b"_");
     if args.len() < 2 || !name.get(..3)?.eq_ignore_ascii_case(b"FT.") {
         return None;
     }

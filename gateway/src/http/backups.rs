@@ -122,7 +122,7 @@ pub(super) async fn verify(
     Name(name): Name,
 ) -> Result<Response, ApiError> {
     session.ask(&["GATEWAY", "BACKUP", "verify"]).await?;
-    let id = name.strip_suffix(b"/verify").unwrap_or(&name);
+    let id = name.trim_suffix(b"/verify");
     // Only an ID listed by the store is passed to the subprocess.
     let (known, _) = all.list().await?;
     let found = known

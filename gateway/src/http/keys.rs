@@ -347,7 +347,7 @@ fn condition_of(headers: &HeaderMap) -> Result<Option<Condition>, ApiError> {
             .map(|tag| tag.to_str().unwrap_or_default().trim())
     };
     let digest = |tag: &str| {
-        let digest = tag.strip_prefix('"').and_then(|tag| tag.strip_suffix('"'));
+        let digest = tag.strip_circumfix('"', '"');
         let digest = digest.filter(|digest| {
             digest.len() == 16 && digest.bytes().all(|digit| digit.is_ascii_hexdigit())
         });

@@ -166,17 +166,14 @@ mod tests {
     #[test]
     fn errors_name_their_cause() {
         let error = |mut bytes: &[u8]| ReplyReader::new(16).read(&mut bytes).unwrap_err();
-        assert!(matches!(error(b"$5\r\nab"), Error::Closed));
-        assert!(matches!(
-            error(b"$99\r\n0123456789abcdef"),
-            Error::ReplyTooLarge(16)
-        ));
-        assert!(matches!(error(b"HTTP/1.1 400\r\n"), Error::Protocol(_)));
-        assert!(matches!(error(b"\x15\x03\x03"), Error::TlsRequired));
-        assert!(matches!(
+        std::assert_matches!(error(b"$5\r\nab"), Error::Closed);
+        std::assert_matches!(error(b"$99\r\n0123456789abcdef"), Error::ReplyTooLarge(16));
+        std::assert_matches!(error(b"HTTP/1.1 400\r\n"), Error::Protocol(_));
+        std::assert_matches!(error(b"\x15\x03\x03"), Error::TlsRequired);
+        std::assert_matches!(
             read_line(&mut &vec![b'x'; LINE_BYTES_MAX + 1][..]),
             Err(Error::ReplyTooLarge(_))
-        ));
+        );
     }
 
     #[test]
@@ -185,11 +182,11 @@ mod tests {
         near.set_nonblocking(true).unwrap();
         let mut connection = Connection::new(Stream::plain(near));
         far.write_all(b">1\r\n+push\r\n-ERR ").unwrap();
-        assert!(matches!(connection.reply(), Err(Error::Timeout)));
+        std::assert_matches!(connection.reply(), Err(Error::Timeout));
         assert!(!connection.is_closed());
         far.write_all(b"no\r\n").unwrap();
         assert!(!connection.is_closed());
-        assert!(matches!(connection.reply(), Err(Error::Server(text)) if text == "ERR no"));
+        std::assert_matches!(connection.reply(), Err(Error::Server(text)) if text == "ERR no");
         drop(far);
         assert!(connection.is_closed());
     }

@@ -28,5 +28,5 @@ pub use url::{DEFAULT_PORT, Url, UrlError};
 /// Extracts the password from a password file: its first line. Returns `None` if that is empty.
 pub fn password_in(file: &[u8]) -> Option<&[u8]> {
     let line = file.split(|byte| *byte == b'\n').next()?;
-    Some(line.strip_suffix(b"\r").unwrap_or(line)).filter(|line| !line.is_empty())
+    Some(line.trim_suffix(b"\r")).filter(|line| !line.is_empty())
 }

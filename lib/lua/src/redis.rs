@@ -210,7 +210,7 @@ fn error_reply(lua: Lua) -> i32 {
         return 1;
     }
     let text = lua.bytes(1).unwrap_or_default();
-    resp_to_lua::push_error(lua, text.strip_prefix(b"-").unwrap_or(text));
+    resp_to_lua::push_error(lua, text.trim_prefix(b"-"));
     1
 }
 

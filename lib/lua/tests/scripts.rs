@@ -199,10 +199,7 @@ fn concurrently_suspended_scripts_keep_separate_globals() {
     runtime.flush();
     for (name, run) in suspended {
         let mut reply = Vec::new();
-        assert!(matches!(
-            run.resume(&mut Store::default(), &mut reply),
-            Step::Done
-        ));
+        std::assert_matches!(run.resume(&mut Store::default(), &mut reply), Step::Done);
         assert_eq!(
             String::from_utf8_lossy(&reply),
             format!("$3\r\n{name}{name}!\r\n")
@@ -288,7 +285,7 @@ fn dropped_suspended_script_runs_no_more_commands() {
             &mut store,
             &mut reply,
         );
-        assert!(matches!(step, Step::Suspended(_)));
+        std::assert_matches!(step, Step::Suspended(_));
         drop(step);
         assert!(reply.is_empty());
         store = Store {
@@ -399,7 +396,7 @@ fn libraries_are_loaded_called_and_replaced() {
             store,
             &mut reply,
         );
-        assert!(matches!(step, Step::Done));
+        std::assert_matches!(step, Step::Done);
         String::from_utf8_lossy(&reply)
             .replace("\r\n", " ")
             .trim_end()

@@ -154,7 +154,7 @@ fn check_value(kind: Kind, value: &str) -> Result<(), String> {
         Kind::ServiceAccountFile => return check_service_account(&content()),
         Kind::Text | Kind::Other => return Ok(()),
     };
-    is_valid.then_some(()).ok_or_else(|| cause.into())
+    is_valid.ok_or_else(|| cause.into())
 }
 
 fn check_line(value: &str) -> Result<(), &'static str> {

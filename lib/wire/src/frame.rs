@@ -256,10 +256,7 @@ mod tests {
         let longest = [&[b'+'; 30][..], CRLF].concat();
         assert_eq!(read(&longest), Ok((Frame::Status(&[b'+'; 29]), 32)));
         let too_long = [&[b'+'; 31][..], CRLF].concat();
-        assert!(matches!(
-            read(&too_long),
-            Err(Stop::Invalid(Fault::LineTooLong, _))
-        ));
+        std::assert_matches!(read(&too_long), Err(Stop::Invalid(Fault::LineTooLong, _)));
     }
 
     #[test]

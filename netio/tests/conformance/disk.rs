@@ -73,12 +73,12 @@ impl Machine {
     }
 
     fn sync_root(&mut self) {
-        assert!(matches!(
+        std::assert_matches!(
             self.execute(FileRequest::SyncDirectory {
                 path: PathBuf::from("/")
             }),
             Ok(FileDone::DirectorySynced)
-        ));
+        );
     }
 
     fn names(&self) -> Vec<String> {
@@ -415,23 +415,15 @@ fn full_disk_rejects_allocation_until_space_is_freed() {
             path: PathBuf::from("/"),
         })
         .unwrap();
-    assert!(
-        matches!(space, FileDone::Space(space) if space.free_bytes == 0),
-        "an open file keeps its space: {space:?}"
-    );
+    std::assert_matches!(space, FileDone::Space(space) if space.free_bytes == 0, "an open file keeps its space: {space:?}");
     let mut machine = machine.crash(SimDisk::kill);
     let space = machine
         .execute(FileRequest::Space {
             path: PathBuf::from("/"),
         })
         .unwrap();
-    assert!(
-        matches!(
-            space,
-            FileDone::Space(space) if (space.free_bytes, space.total_bytes) == (54 * 512, 64 * 512)
-        ),
-        "{space:?}"
-    );
+    std::assert_matches!(space,
+            FileDone::Space(space) if (space.free_bytes, space.total_bytes) == (54 * 512, 64 * 512));
 }
 
 #[test]

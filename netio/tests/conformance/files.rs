@@ -150,10 +150,10 @@ pub(crate) fn written_data_is_read_back<W: World>(mut world: W) {
         &bytes[align..],
         false,
     );
-    assert!(matches!(
+    std::assert_matches!(
         execute(&mut world, &mut kernel, FileRequest::Sync { file }),
         Ok(FileDone::Synced)
-    ));
+    );
     assert!(
         read(&mut world, &mut kernel, file, 0, bytes.len()) == bytes,
         "what was written differs from what was read"
@@ -176,20 +176,20 @@ pub(crate) fn written_data_is_read_back<W: World>(mut world: W) {
         let (again, traits) = open(&mut world, &mut kernel, &path, direct);
         assert_eq!(traits.bytes, bytes.len() as u64);
         assert!(read(&mut world, &mut kernel, again, 4096, 8192) == bytes[4096..12_288]);
-        assert!(matches!(
+        std::assert_matches!(
             execute(&mut world, &mut kernel, FileRequest::Sync { file: again }),
             Ok(FileDone::Synced)
-        ));
+        );
     }
     // With an unaligned size, the file ends inside the requested range.
-    assert!(matches!(
+    std::assert_matches!(
         execute(
             &mut world,
             &mut kernel,
             FileRequest::Truncate { file, bytes: 5000 }
         ),
         Ok(FileDone::Truncated)
-    ));
+    );
     assert!(read(&mut world, &mut kernel, file, 4096, 4096) == bytes[4096..5000]);
     // A large transfer round-trips intact.
     let large = pattern(8 << 20);
@@ -241,8 +241,9 @@ pub(crate) fn mkdir_list_rename_and_unlink<W: World>(mut world: W) {
                 path: subdirectory.clone(),
             },
         );
-        assert!(
-            matches!(made, Ok(FileDone::Made)),
+        std::assert_matches!(
+            made,
+            Ok(FileDone::Made),
             "creating an existing directory succeeds: {made:?}"
         );
     }
@@ -259,10 +260,7 @@ pub(crate) fn mkdir_list_rename_and_unlink<W: World>(mut world: W) {
         [listed("a", 1024), listed("b", 512), listed("c", 0)]
     );
     let outer = list(&mut world, &mut kernel, &directory);
-    assert!(
-        matches!(&outer[..], [Listed { name, is_directory: true, .. }] if name == "below"),
-        "{outer:?}"
-    );
+    std::assert_matches!(&outer[..], [Listed { name, is_directory: true, .. }] if name == "below");
     let (file, _) = open(&mut world, &mut kernel, &subdirectory.join("b"), false);
     let renamed = execute(
         &mut world,
@@ -272,7 +270,7 @@ pub(crate) fn mkdir_list_rename_and_unlink<W: World>(mut world: W) {
             to: subdirectory.join("b"),
         },
     );
-    assert!(matches!(renamed, Ok(FileDone::Renamed)));
+    std::assert_matches!(renamed, Ok(FileDone::Renamed));
     assert_eq!(
         list(&mut world, &mut kernel, &subdirectory),
         [listed("b", 1024), listed("c", 0)]
@@ -289,7 +287,7 @@ pub(crate) fn mkdir_list_rename_and_unlink<W: World>(mut world: W) {
             path: subdirectory.clone(),
         },
     );
-    assert!(matches!(synced, Ok(FileDone::DirectorySynced)));
+    std::assert_matches!(synced, Ok(FileDone::DirectorySynced));
     let full = execute(
         &mut world,
         &mut kernel,
@@ -304,10 +302,10 @@ pub(crate) fn mkdir_list_rename_and_unlink<W: World>(mut world: W) {
         subdirectory.join("c"),
         subdirectory.clone(),
     ] {
-        assert!(matches!(
+        std::assert_matches!(
             execute(&mut world, &mut kernel, FileRequest::Unlink { path }),
             Ok(FileDone::Unlinked)
-        ));
+        );
     }
     assert_eq!(list(&mut world, &mut kernel, &directory), []);
     let space = execute(
@@ -452,17 +450,17 @@ pub(crate) fn lock_is_held_until_backend_is_dropped<W: World>(mut world: W) {
     let mut first = world.open(Options::default());
     let mut second = world.open(Options::default());
     let lock = || FileRequest::Lock { path: path.clone() };
-    assert!(matches!(
+    std::assert_matches!(
         execute(&mut world, &mut first, lock()),
         Ok(FileDone::Locked)
-    ));
+    );
     let refused = execute(&mut world, &mut second, lock()).unwrap_err();
     assert_eq!(refused.cause.kind(), io::ErrorKind::WouldBlock);
     drop(first);
-    assert!(matches!(
+    std::assert_matches!(
         execute(&mut world, &mut second, lock()),
         Ok(FileDone::Locked)
-    ));
+    );
 }
 
 pub(crate) fn close_invalidates_handle_but_finishes_requests<W: World>(mut world: W) {

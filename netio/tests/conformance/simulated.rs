@@ -198,7 +198,7 @@ fn connections_over_descriptor_limit_wait() {
     assert!(events.is_empty());
     core.close(conns[0]);
     core.turn(Wait::Poll, &mut events).unwrap();
-    assert!(matches!(events[..], [Event::Accepted { .. }]), "{events:?}");
+    std::assert_matches!(events[..], [Event::Accepted { .. }]);
 }
 
 #[test]

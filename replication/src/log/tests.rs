@@ -252,10 +252,10 @@ fn only_the_last_frame_may_be_incomplete() {
         }
     }
     for length in [0, 100, BLOCK, 2 * BLOCK] {
-        assert!(matches!(
+        std::assert_matches!(
             sample.replay_altered(1, |bytes| bytes.truncate(length)),
             Err(Error::Unreadable { .. })
-        ));
+        );
     }
     fs::remove_file(sample.segment(1)).unwrap();
     assert!(

@@ -36,7 +36,7 @@ impl Node {
         };
         let (rest, query) = rest.split_once('?').unwrap_or((rest, "priority=0"));
         let priority = query.strip_prefix("priority=").ok_or_else(malformed)?;
-        let digits = priority.strip_prefix('-').unwrap_or(priority);
+        let digits = priority.trim_prefix('-');
         let valid = digits.len() <= 9 && digits.bytes().all(|byte| byte.is_ascii_digit());
         let Some(priority) = priority.parse().ok().filter(|_| valid) else {
             return Err(Error::new(

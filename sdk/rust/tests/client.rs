@@ -584,14 +584,10 @@ fn failover() {
             let after = keys
                 .transact(&[lock.guard()], &[Write::delete("f/key")])
                 .await?;
-            assert!(matches!(
-                &watch.next().await?[..],
-                [Change::Put(entry)] if entry.mod_revision == before
-            ));
-            assert!(matches!(
-                &watch.next().await?[..],
-                [Change::Delete(entry)] if Some(entry.mod_revision) == after
-            ));
+            std::assert_matches!(&watch.next().await?[..],
+                [Change::Put(entry)] if entry.mod_revision == before);
+            std::assert_matches!(&watch.next().await?[..],
+                [Change::Delete(entry)] if Some(entry.mod_revision) == after);
             let transition = machines
                 .apply(
                     &id,

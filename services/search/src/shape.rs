@@ -323,8 +323,7 @@ fn parse_ring(text: &str) -> Option<Vec<Vertex>> {
         numbers.next().is_none().then_some(point)
     };
     text.trim()
-        .strip_prefix('(')?
-        .strip_suffix(')')?
+        .strip_circumfix('(', ')')?
         .split(',')
         .map(vertex)
         .collect()
@@ -332,8 +331,7 @@ fn parse_ring(text: &str) -> Option<Vec<Vertex>> {
 
 fn parse_rings(text: &str) -> Option<Vec<Vec<Vertex>>> {
     let parts = text
-        .strip_prefix('(')?
-        .strip_suffix(')')?
+        .strip_circumfix('(', ')')?
         .trim()
         .split_inclusive(')')
         .enumerate();

@@ -285,10 +285,10 @@ fn a_string_stays_in_memory_while_a_snapshot_slices_it() {
     assert_eq!(shard.snapshot_step(1, 1, &mut Vec::new()), Step::More);
     spill_all(&mut shard);
     assert_eq!(log.entries(), 0);
-    assert!(matches!(
+    std::assert_matches!(
         shard.snapshot_step(usize::MAX, usize::MAX, &mut Vec::new()),
         Step::Done { count: 1, .. }
-    ));
+    );
     spill_all(&mut shard);
     assert_eq!(log.entries(), 1);
 }

@@ -309,7 +309,7 @@ fn encode(value: i64) -> ([u8; INTEGER_BYTES_MAX], usize) {
 #[inline]
 pub(super) fn signed_bytes(value: i64) -> usize {
     let magnitude = if value < 0 { !value } else { value };
-    let bits = i64::BITS - magnitude.leading_zeros() + 1;
+    let bits = magnitude.cast_unsigned().bit_width() + 1;
     bits.div_ceil(8) as usize
 }
 

@@ -1017,8 +1017,9 @@ mod tests {
                     Keys::Range { first, last, step } => {
                         assert!(last < 0 || last >= first + step, "{name} has one key only")
                     }
-                    Keys::Streams => assert!(
-                        matches!(command.spread, Spread::Borrow | Spread::Read),
+                    Keys::Streams => std::assert_matches!(
+                        command.spread,
+                        Spread::Borrow | Spread::Read,
                         "{name}"
                     ),
                     Keys::Counted { .. } | Keys::StoredCounted { .. } | Keys::Announced { .. } => {

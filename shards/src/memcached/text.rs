@@ -59,7 +59,7 @@ impl<'a> Iterator for Words<'a> {
 /// A decimal number, which may have a plus sign and leading zeros.
 #[inline]
 pub(crate) fn unsigned<T: TryFrom<u64>>(word: &[u8]) -> Option<T> {
-    let digits = word.strip_prefix(b"+").unwrap_or(word);
+    let digits = word.trim_prefix(b"+");
     let number = digits.iter().try_fold(0u64, |number, byte| {
         let digit = char::from(*byte).to_digit(10)?;
         number.checked_mul(10)?.checked_add(digit.into())
@@ -291,7 +291,7 @@ pub(super) fn parse(
     spans: &mut Vec<Span>,
 ) -> Frame {
     let text = &input[..line_bytes - 1];
-    let mut words = Words(text.strip_suffix(b"\r").unwrap_or(text));
+    let mut words = Words(text.trim_suffix(b"\r"));
     let word = words.next().unwrap_or_default();
     let line = Line {
         input,

@@ -130,7 +130,7 @@ impl Decoder<'_> {
     /// Most strings are stored with a final zero byte.
     fn string(&mut self) -> Option<Vec<u8>> {
         match self.items.next()? {
-            ModuleItem::String(bytes) => Some(bytes.strip_suffix(b"\0").unwrap_or(bytes).to_vec()),
+            ModuleItem::String(bytes) => Some(bytes.trim_suffix(b"\0").to_vec()),
             _ => None,
         }
     }

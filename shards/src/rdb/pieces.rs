@@ -300,7 +300,7 @@ mod tests {
                 step = shard.snapshot_step(3, 1 << 16, &mut items);
                 leaf.add(&items).expect("the scan yields valid items");
             }
-            assert!(matches!(step, Step::Done { .. }));
+            std::assert_matches!(step, Step::Done { .. });
         }
         let mut bytes = Vec::new();
         while !leaf.is_empty() {
@@ -391,7 +391,7 @@ mod tests {
             };
             assert!(found.packed() == packed);
         }
-        assert!(matches!(reader.next(), Ok(Item::End)));
+        std::assert_matches!(reader.next(), Ok(Item::End));
     }
 
     #[test]

@@ -317,12 +317,7 @@ pub fn opening_name(generation: Generation) -> String {
 
 /// The inverse of [`opening_name`]; `None` for any other name.
 pub fn opening_generation(name: &str) -> Option<Generation> {
-    let generation = Generation(
-        name.strip_prefix('g')?
-            .strip_suffix(".open")?
-            .parse()
-            .ok()?,
-    );
+    let generation = Generation(name.strip_circumfix('g', ".open")?.parse().ok()?);
     (opening_name(generation) == name).then_some(generation)
 }
 
@@ -343,11 +338,7 @@ pub fn snapshot_file_name(core: u16) -> String {
 
 /// The inverse of [`snapshot_file_name`]; `None` for any other name.
 pub fn snapshot_file_core(name: &str) -> Option<u16> {
-    let core = name
-        .strip_prefix('c')?
-        .strip_suffix(".snap")?
-        .parse()
-        .ok()?;
+    let core = name.strip_circumfix('c', ".snap")?.parse().ok()?;
     (snapshot_file_name(core) == name).then_some(core)
 }
 

@@ -23,10 +23,7 @@ fn selected(start: i64, end: i64, len: usize) -> Vec<usize> {
 }
 
 fn integer(reply: &[u8]) -> i64 {
-    let text = reply
-        .strip_prefix(b":")
-        .and_then(|rest| rest.strip_suffix(b"\r\n"))
-        .expect("an integer");
+    let text = reply.strip_circumfix(b":", b"\r\n").expect("an integer");
     std::str::from_utf8(text)
         .expect("digits")
         .parse()

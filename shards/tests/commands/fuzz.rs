@@ -84,7 +84,7 @@ fn inline_commands_convert_to_arrays() {
             .iter()
             .position(|byte| *byte == b'\n')
             .unwrap_or(input.len())];
-        let arguments = split_words(line.strip_suffix(b"\r").unwrap_or(line));
+        let arguments = split_words(line.trim_suffix(b"\r"));
         match parse(input, &Limits::OPEN, &mut spans) {
             Parsed::Inline { bytes, request } => {
                 assert_eq!(bytes, line.len() + 1);

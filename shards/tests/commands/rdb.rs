@@ -42,6 +42,8 @@ impl Contents {
                 let value = match value {
                     Value::String(text) => Ok(text.to_vec()),
                     Value::Collection(collection) => Ok(describe(collection)),
+                    Value::Json(document) => Ok(document.dump()),
+                    Value::Bloom(filter) => Ok(filter.dump()),
                     Value::Other(kind) => Err(kind),
                 };
                 self.keys.push((db, key.to_vec(), value, expires_at_ms));
@@ -330,11 +332,9 @@ fn reads_collections_of_other_versions() {
         );
         // Removing the value's last byte must cause an error.
         let short = [&[number, 1, b'k'][..], &value[..value.len() - 1]].concat();
-        assert!(
-            matches!(
-                read(&file(magic, &short)),
-                Err(ReadError::Ended { .. } | ReadError::Damaged { .. })
-            ),
+        std::assert_matches!(
+            read(&file(magic, &short)),
+            Err(ReadError::Ended { .. } | ReadError::Damaged { .. }),
             "{magic} {number}"
         );
     }
@@ -414,10 +414,10 @@ fn handles_metadata_opcodes() {
         (1, vec![b"lua".to_vec()], 1)
     );
     // Only Valkey has the slot import opcode.
-    assert!(matches!(
+    std::assert_matches!(
         read(&file("REDIS0012", &body)),
         Err(ReadError::Damaged { .. })
-    ));
+    );
 }
 
 #[test]
@@ -429,7 +429,7 @@ fn invalid_files_fail_with_an_offset() {
         b"REDIS00x1 ",
         b"MEMCACHED",
     ] {
-        assert!(matches!(read(bytes), Err(ReadError::NotRdb)));
+        std::assert_matches!(read(bytes), Err(ReadError::NotRdb));
     }
     for magic in [
         "REDIS0000",
@@ -438,8 +438,9 @@ fn invalid_files_fail_with_an_offset() {
         "VALKEY011",
         "VALKEY081",
     ] {
-        assert!(
-            matches!(read(&file(magic, b"")), Err(ReadError::Version { .. })),
+        std::assert_matches!(
+            read(&file(magic, b"")),
+            Err(ReadError::Version { .. }),
             "{magic}"
         );
     }
@@ -464,8 +465,9 @@ fn invalid_files_fail_with_an_offset() {
         b"\x01\x81\x7f\xff\xff\xff\xff\xff\xff\xff",
         b"\x00\x01k\x80\x1f\xff\xff\xff",
     ] {
-        assert!(
-            matches!(read(&file("REDIS0011", body)), Err(ReadError::Ended { .. })),
+        std::assert_matches!(
+            read(&file("REDIS0011", body)),
+            Err(ReadError::Ended { .. }),
             "{}",
             body.escape_ascii()
         );
@@ -480,10 +482,10 @@ fn checksum_is_optional_but_verified() {
         read(&[body, &[0; 8]].concat()).unwrap(),
         read(&good).unwrap()
     );
-    assert!(matches!(
+    std::assert_matches!(
         read(&[body, &[1; 8]].concat()),
         Err(ReadError::Damaged { .. })
-    ));
+    );
 }
 
 #[test]

@@ -62,7 +62,7 @@ impl Read {
         let Outcome::Replied(reply) = &op.outcome else {
             return None;
         };
-        let parts = reply.strip_prefix('[')?.strip_suffix(']')?;
+        let parts = reply.strip_circumfix('[', ']')?;
         let parts = split(&parts.replace(['"', '+'], ""));
         let [state, value, lease] = <[String; 3]>::try_from(parts).ok()?;
         Some(Read {

@@ -49,8 +49,7 @@ fn subsystems(files: &[File]) -> impl Iterator<Item = (&str, &str)> {
     files.iter().filter_map(|file| {
         let module = file
             .path
-            .strip_prefix("engine/src/")?
-            .strip_suffix(".rs")
+            .strip_circumfix("engine/src/", ".rs")
             .filter(|module| !module.ends_with("tests"))?;
         let subsystem = module
             .split('/')

@@ -100,7 +100,7 @@ impl Location {
                 Config::parse(url, password_file).map(|config| Location::Postgres(config.into()))
             }
             Some(("sqlite", path)) if !path.contains('?') && !path.ends_with(":memory:") => {
-                let path = percent_decode_str(path.strip_prefix("//").unwrap_or(path))
+                let path = percent_decode_str(path.trim_prefix("//"))
                     .decode_utf8()
                     .map_err(|_| invalid())?;
                 std::path::absolute(&*path)

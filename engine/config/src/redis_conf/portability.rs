@@ -73,7 +73,7 @@ mod tests {
         let carried = Portability::MustBeSet("busy-reply-threshold");
         assert_eq!(portability("lua-time-limit", "7"), carried);
         for (name, value) in [("tls-ciphers", "NULL"), ("maxmemory-policy", "other")] {
-            assert!(matches!(portability(name, value), Portability::Refused(_)));
+            std::assert_matches!(portability(name, value), Portability::Refused(_));
         }
     }
 }

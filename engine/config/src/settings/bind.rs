@@ -29,7 +29,7 @@ pub fn bind_word(word: &str) -> Result<String, String> {
 }
 
 fn address_of(word: &str) -> Option<IpAddr> {
-    match word.strip_prefix('-').unwrap_or(word) {
+    match word.trim_prefix('-') {
         "*" => Some(Ipv4Addr::UNSPECIFIED.into()),
         "::*" => Some(Ipv6Addr::UNSPECIFIED.into()),
         address => address.parse().ok(),

@@ -324,7 +324,7 @@ fn distinguishes_wrong_key_missing_key_and_corruption() {
             .expect("the key exists")
             .open(&frame, &stored)
             .map(<[u8]>::to_vec);
-        assert!(matches!(opened, Err(DecodeError::Damaged(_))), "{opened:?}");
+        std::assert_matches!(opened, Err(DecodeError::Damaged(_)));
     }
 }
 

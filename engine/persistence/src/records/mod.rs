@@ -73,11 +73,9 @@ pub fn namespace_records(namespaces: &Namespaces) -> Records {
 /// Whether `stored` supersedes the `namespaces` file that earlier releases kept in the data
 /// directory.
 pub(crate) fn has_namespaces(stored: &Records) -> bool {
-    stored.keys().any(|name| {
-        name.strip_prefix(CONFIGURED)
-            .unwrap_or(name)
-            .starts_with(NAMESPACE)
-    })
+    stored
+        .keys()
+        .any(|name| name.trim_prefix(CONFIGURED).starts_with(NAMESPACE))
 }
 
 /// Splits stored records into definitions and baseline, without version bytes.

@@ -287,14 +287,14 @@ mod tests {
         let begins_late = self::history(1, &[], &[(stream(1, 0), &[1, 2])])
             .needed(None, Generation(2))
             .remove(0);
-        assert!(matches!(
+        std::assert_matches!(
             begins_late,
             Err(Missing::Segment {
                 seq: 0,
                 all: false,
                 ..
             })
-        ));
+        );
     }
 
     #[test]
@@ -303,14 +303,14 @@ mod tests {
         history.openings.remove(&Generation(1));
         let needed = history.needed(None, Generation(3));
         assert_eq!(needed[0], Err(Missing::Opening(Generation(1))));
-        assert!(matches!(
+        std::assert_matches!(
             needed[1],
             Err(Missing::Segment {
                 all: true,
                 decided: Some(Lsn(7)),
                 ..
             })
-        ));
+        );
         assert_eq!(needed[2].as_ref().unwrap().id, stream(2, 0));
     }
 
@@ -326,9 +326,7 @@ mod tests {
             None,
             "an earlier generation fixed that WAL as empty"
         );
-        assert!(matches!(
-            history.robbed([(stream(2, 0), Lsn(2))]),
-            Some(Missing::Segment { id, .. }) if id == stream(2, 1)
-        ));
+        std::assert_matches!(history.robbed([(stream(2, 0), Lsn(2))]),
+            Some(Missing::Segment { id, .. }) if id == stream(2, 1));
     }
 }

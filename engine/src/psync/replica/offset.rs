@@ -221,10 +221,10 @@ mod tests {
                 &mut raw,
                 &command.split(' ').map(str::as_bytes).collect::<Vec<_>>(),
             );
-            assert!(matches!(
+            std::assert_matches!(
                 parse(&raw, &Limits::OPEN, &mut spans),
                 Parsed::Request { .. }
-            ));
+            );
             let offset = track.position.offset + 10;
             actions.push(
                 match track

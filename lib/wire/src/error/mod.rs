@@ -179,7 +179,7 @@ pub fn is_unknown_command(text: &str) -> bool {
 
 /// The text of the error for which `EXEC` was rejected, or else `text` itself.
 pub fn cause(text: &str) -> &str {
-    text.strip_prefix(EXEC_ABORTED).unwrap_or(text)
+    text.trim_prefix(EXEC_ABORTED)
 }
 
 /// `text` without the code `ERR`, for quoting in another message. Other codes are informative, and
@@ -241,7 +241,7 @@ fn parse_denial<'a>(text: &'a str, message: &'a str) -> Option<ServerError<'a>> 
     let (subject, rest) = message.split_once(COMMAND_DENIED)?;
     let (command, _) = rest.split_once('\'')?;
     // Before version 7, Redis says "this user" instead of a name.
-    let user = subject.strip_prefix("User ").unwrap_or(subject);
+    let user = subject.trim_prefix("User ");
     Some(ServerError::CommandDenied { user, command })
 }
 
@@ -294,6 +294,6 @@ impl Template {
     }
 
     fn field<'a>(&self, text: &'a str) -> Option<&'a str> {
-        text.strip_prefix(self.0)?.strip_suffix(self.1)
+        text.strip_circumfix(self.0, self.1)
     }
 }

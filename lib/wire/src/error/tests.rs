@@ -179,13 +179,13 @@ fn other_wordings_are_understood() {
         Some(5)
     );
     let redis_6 = "NOPERM this user has no permissions to run the 'scan' command or its subcommand";
-    assert!(matches!(
+    std::assert_matches!(
         ServerError::parse(redis_6),
         CommandDenied {
             command: "scan",
             ..
         }
-    ));
+    );
 }
 
 #[test]
@@ -196,10 +196,7 @@ fn the_request_parser_reports_protocol_errors() {
         Malformed::RequestLength,
     ] {
         let text = malformed.text().unwrap();
-        assert!(
-            matches!(ServerError::parse(&text), Protocol { .. }),
-            "{text}"
-        );
+        std::assert_matches!(ServerError::parse(&text), Protocol { .. }, "{text}");
     }
 }
 

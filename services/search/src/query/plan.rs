@@ -468,7 +468,7 @@ impl Plan {
         }
         while !args.is_empty() && !self.omits_content {
             let field = name(args, "a field name")?;
-            let field = field.strip_prefix('@').unwrap_or(&field);
+            let field = field.trim_prefix('@');
             let alias = Some(if args.keyword("AS") {
                 name(args, "an alias")?
             } else {
@@ -544,9 +544,10 @@ impl Plan {
             .iter()
             .map(|key| self.column(key))
             .collect::<Result<Vec<_>>>()?;
-        let mut names = Vec::from_iter(keys.iter().map(|key| {
-            Some(String::from_utf8_lossy(key.strip_prefix(b"@").unwrap_or(key)).into_owned())
-        }));
+        let mut names = Vec::from_iter(
+            keys.iter()
+                .map(|key| Some(String::from_utf8_lossy(key.trim_prefix(b"@")).into_owned())),
+        );
         let mut grouping = Grouping::new(columns);
         for ReduceClause {
             reducer,
@@ -580,7 +581,7 @@ impl Plan {
 
     /// Finds a column, or adds one for a schema field.
     fn column(&mut self, name: &[u8]) -> Result<usize> {
-        let name = String::from_utf8_lossy(name.strip_prefix(b"@").unwrap_or(name));
+        let name = String::from_utf8_lossy(name.trim_prefix(b"@"));
         let is_named = self.verb == Verb::Aggregate;
         if let Some(column) = self
             .names

@@ -359,15 +359,15 @@ fn rdb_encoding_is_a_module_value() {
     binding.add(&leaf.take(), &mut file);
     binding.end(&mut file);
     let mut reader = Reader::begin(&file[..]).unwrap();
-    assert!(matches!(
+    std::assert_matches!(
         reader.next(),
         Ok(Item::Key(Entry {
             key: b"k",
             value: Value::Other(OtherKind::Module),
             ..
         }))
-    ));
-    assert!(matches!(reader.next(), Ok(Item::End)));
+    );
+    std::assert_matches!(reader.next(), Ok(Item::End));
 }
 
 #[test]
@@ -382,17 +382,14 @@ fn reader_skips_module_values_that_it_cannot_restore() {
     ] {
         let file = [&b"REDIS0009\x07\x01k"[..], id, data, b"\xFF", &[0; 8]].concat();
         let mut reader = Reader::begin(&file[..]).unwrap();
-        assert!(
-            matches!(
-                reader.next(),
-                Ok(Item::Key(Entry {
-                    value: Value::Other(OtherKind::Module),
-                    ..
-                }))
-            ),
-            "{data:?}"
+        std::assert_matches!(
+            reader.next(),
+            Ok(Item::Key(Entry {
+                value: Value::Other(OtherKind::Module),
+                ..
+            }))
         );
-        assert!(matches!(reader.next(), Ok(Item::End)), "{data:?}");
+        std::assert_matches!(reader.next(), Ok(Item::End));
     }
 }
 

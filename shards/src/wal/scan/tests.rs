@@ -468,44 +468,44 @@ fn entries_covered_by_a_snapshot_are_optional() {
     // a hole.
     let (taken, tail) = scan(&before.files[1..], 2, Lsn(4), Lsn(0));
     assert_eq!((taken[0].0, tail.end()), (4, Lsn(6)));
-    assert!(matches!(tail, Tail::Clean { .. }));
+    std::assert_matches!(tail, Tail::Clean { .. });
     let mut holed = before.files.clone();
     holed[0][SEGMENT_HEADER_BYTES + 70] ^= 1;
-    assert!(matches!(
+    std::assert_matches!(
         scan(&holed, 2, Lsn(3), Lsn(0)).1,
         Tail::Clean { end: Lsn(6), .. }
-    ));
+    );
     // If they are needed from LSN 2, neither does.
-    assert!(matches!(
+    std::assert_matches!(
         scan(&holed, 2, Lsn(2), Lsn(0)).1,
         Tail::Damaged {
             end: Lsn(2),
             known: Lsn(4),
             ..
         }
-    ));
-    assert!(matches!(
+    );
+    std::assert_matches!(
         scan(&before.files[1..], 2, Lsn(3), Lsn(0)).1,
         Tail::Damaged {
             end: Lsn(3),
             known: Lsn(4),
             ..
         }
-    ));
+    );
     // An empty segment ends where it is expected to begin.
     let empty = [header(3).to_bytes().to_vec()];
-    assert!(matches!(
+    std::assert_matches!(
         scan(&empty, 2, Lsn(7), Lsn(6)).1,
         Tail::Clean { end: Lsn(7), .. }
-    ));
-    assert!(matches!(
+    );
+    std::assert_matches!(
         scan(&empty, 2, Lsn(7), Lsn(7)).1,
         Tail::Damaged {
             end: Lsn(7),
             known: Lsn(7),
             ..
         }
-    ));
+    );
 }
 
 #[test]
@@ -560,10 +560,7 @@ fn a_lost_mark_loses_nothing_but_is_noticed() {
         }
         scan.end_segment(&mut take).unwrap();
         assert_eq!((scan.stray_bytes(), scan.is_closed()), (512, false));
-        assert!(matches!(
-            scan.finish(&mut take),
-            Ok(Tail::Clean { end: Lsn(4), .. })
-        ));
+        std::assert_matches!(scan.finish(&mut take), Ok(Tail::Clean { end: Lsn(4), .. }));
         assert_eq!(count, 2);
     }
     let before = stream(
@@ -658,11 +655,9 @@ fn short_final_segment_is_reported_as_cut() {
                 room_bytes: prealloc_bytes as u64
             }
         );
-        assert!(
-            matches!(
-                scan(&files, 2, Lsn(1), Lsn(0)).1.decided(end),
-                Tail::Clean { .. }
-            ),
+        std::assert_matches!(
+            scan(&files, 2, Lsn(1), Lsn(0)).1.decided(end),
+            Tail::Clean { .. },
             "an operator's decision overrides the scan"
         );
     }
@@ -679,19 +674,19 @@ fn short_final_segment_is_reported_as_cut() {
     );
     let mut files = before.files.clone();
     files[1][SEGMENT_HEADER_BYTES..].fill(0);
-    assert!(matches!(
+    std::assert_matches!(
         scan(&files, 2, Lsn(1), Lsn(0)).1,
         Tail::Cut { segment: 0, .. }
-    ));
+    );
     // A segment that was not yet full when the next was preallocated keeps its length, as does the
     // next.
     files[0].resize(prealloc_bytes, 0);
     assert!(clean(&files) && clean(&files[..1]));
     files[1].truncate(SEGMENT_HEADER_BYTES);
-    assert!(matches!(
+    std::assert_matches!(
         scan(&files, 2, Lsn(1), Lsn(0)).1,
         Tail::Cut { segment: 1, .. }
-    ));
+    );
 }
 
 #[test]
@@ -710,18 +705,13 @@ fn full_retired_segment_requires_a_successor() {
         (before.files[0].len(), at),
         (prealloc_bytes, prealloc_bytes as u64 + 512)
     );
-    assert!(
-        matches!(
-            scan(&before.files[..1], 2, Lsn(1), Lsn(0)).1,
-            Tail::Clean { .. }
-        ),
+    std::assert_matches!(
+        scan(&before.files[..1], 2, Lsn(1), Lsn(0)).1,
+        Tail::Clean { .. },
         "the segment was not retired yet"
     );
     before.files[0].resize(at as usize, 0);
-    assert!(matches!(
-        scan(&before.files, 2, Lsn(1), Lsn(0)).1,
-        Tail::Clean { .. }
-    ));
+    std::assert_matches!(scan(&before.files, 2, Lsn(1), Lsn(0)).1, Tail::Clean { .. });
     let (_, tail) = scan(&before.files[..1], 2, Lsn(1), Lsn(0));
     assert_eq!(
         tail,
@@ -740,36 +730,28 @@ fn full_retired_segment_requires_a_successor() {
     );
     let used = before.files[0].len();
     assert!(used > prealloc_bytes);
-    assert!(
-        matches!(
-            scan(&before.files[..1], 2, Lsn(1), Lsn(0)).1,
-            Tail::Clean { .. }
-        ),
+    std::assert_matches!(
+        scan(&before.files[..1], 2, Lsn(1), Lsn(0)).1,
+        Tail::Clean { .. },
         "the segment was not retired yet"
     );
     before.files[0].resize(
         retired_bytes(used as u64, prealloc_bytes as u64, 512) as usize,
         0,
     );
-    assert!(matches!(
-        scan(&before.files, 2, Lsn(1), Lsn(0)).1,
-        Tail::Clean { .. }
-    ));
-    assert!(matches!(
+    std::assert_matches!(scan(&before.files, 2, Lsn(1), Lsn(0)).1, Tail::Clean { .. });
+    std::assert_matches!(
         scan(&before.files[..1], 2, Lsn(1), Lsn(0)).1,
         Tail::Cut {
             end: Lsn(2),
             segment: 0,
             ..
         }
-    ));
+    );
     // An oversized frame torn by a crash does not indicate a loss.
     let mut torn = before.files[0][..SEGMENT_HEADER_BYTES].to_vec();
     torn.resize(at as usize, 0);
-    assert!(matches!(
-        scan(&[torn], 2, Lsn(1), Lsn(0)).1,
-        Tail::Clean { .. }
-    ));
+    std::assert_matches!(scan(&[torn], 2, Lsn(1), Lsn(0)).1, Tail::Clean { .. });
 }
 
 #[test]

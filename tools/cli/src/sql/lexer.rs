@@ -152,7 +152,7 @@ pub(super) fn name_parts(text: &str) -> Vec<String> {
 pub(super) fn unquote(text: &str) -> String {
     for mark in ["'", "\""] {
         if let Some(inside) = text.strip_prefix(mark) {
-            let inside = inside.strip_suffix(mark).unwrap_or(inside);
+            let inside = inside.trim_suffix(mark);
             return inside.replace(&mark.repeat(2), mark);
         }
     }

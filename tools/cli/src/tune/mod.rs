@@ -638,9 +638,7 @@ mod tests {
             output: Output::Text,
             root: fake.0.clone(),
         };
-        assert!(matches!(
-            execute(&options, &mut Vec::new()),
-            Err(ToolError::Usage(why)) if why.contains("one of huge-pages, ")
-        ));
+        std::assert_matches!(execute(&options, &mut Vec::new()),
+            Err(ToolError::Usage(why)) if why.contains("one of huge-pages, "));
     }
 }

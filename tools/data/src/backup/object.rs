@@ -187,15 +187,8 @@ fn read_grown(store: &Store, name: &str, entry: &StoredFile) -> Option<Box<dyn R
     let file = name
         .strip_suffix(&format!("{}.zst", entry.bytes))
         .filter(|file| file.ends_with('-'))?;
-    let is_longer = |name: &str| {
-        Some(
-            name.strip_prefix(file)?
-                .strip_suffix(".zst")?
-                .parse::<u64>()
-                .ok()?
-                > entry.bytes,
-        )
-    };
+    let is_longer =
+        |name: &str| Some(name.strip_circumfix(file, ".zst")?.parse::<u64>().ok()? > entry.bytes);
     let read = || {
         store
             .objects()

@@ -405,7 +405,7 @@ mod tests {
             (whole.end(), whole.count, whole.clock_ms, whole.parts.len()),
             (Lsn(5), 4, 30, 1)
         );
-        assert!(matches!(whole.tail, Tail::Torn { .. }));
+        std::assert_matches!(whole.tail, Tail::Torn { .. });
         let end = |clock_ms| {
             read(
                 &folder,

@@ -144,7 +144,7 @@ impl Parts {
 fn manifest_names(text: &[u8]) -> Result<Vec<String>, String> {
     let mut names: Vec<(bool, u64, String)> = Vec::new();
     for (index, line) in text.split(|byte| *byte == b'\n').enumerate() {
-        let line = line.strip_suffix(b"\r").unwrap_or(line);
+        let line = line.trim_suffix(b"\r");
         if line.is_empty() || line.starts_with(b"#") {
             continue;
         }

@@ -216,13 +216,13 @@ mod tests {
         let keys = sample.keys(0);
         assert!((150..350).contains(&keys.len()), "{}", keys.len());
         for key in keys {
-            assert!(matches!(
+            std::assert_matches!(
                 sample.state(0, &key),
                 Some(KeyState::Present {
                     expires_at_ms: Some(5),
                     ..
                 })
-            ));
+            );
         }
     }
 

@@ -386,7 +386,7 @@ fn decode(
     let [db, expiry, encoding, kind] =
         [db, expiry, encoding, kind].map(|cell| cell.unwrap_or_default().trim().to_lowercase());
     // Data frame libraries write an integer column with gaps as floats.
-    let [db, expiry] = [&db, &expiry].map(|number| number.strip_suffix(".0").unwrap_or(number));
+    let [db, expiry] = [&db, &expiry].map(|number| number.trim_suffix(".0"));
     let db = if db.is_empty() {
         0
     } else {

@@ -38,11 +38,7 @@ const BELOW_THE_LOOP: &[&str] = &["commands", "mesh", "shared_state"];
 const UNRESTRICTED: &[&str] = &["bin", "exec", "lib", "net", "runtime", "txn"];
 
 pub(super) fn check(file: &File, found: &mut Vec<Finding>) {
-    let Some(module) = file
-        .path
-        .strip_prefix("engine/src/")
-        .and_then(|path| path.strip_suffix(".rs"))
-    else {
+    let Some(module) = file.path.strip_circumfix("engine/src/", ".rs") else {
         return;
     };
     if module.ends_with("/tests") {

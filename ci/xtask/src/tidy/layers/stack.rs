@@ -67,8 +67,8 @@ impl Stack {
 
     /// The path from the crate root to the module in `file`, unless the rules do not apply to it.
     fn layered_module_path<'a>(&self, file: &'a File) -> Option<Vec<&'a str>> {
-        let relative = file.path.strip_prefix(self.folder)?.strip_suffix(".rs")?;
-        let relative = relative.strip_suffix("/mod").unwrap_or(relative);
+        let relative = file.path.strip_circumfix(self.folder, ".rs")?;
+        let relative = relative.trim_suffix("/mod");
         let module_path: Vec<&str> = relative.split('/').collect();
         let is_test = module_path.iter().any(|name| TEST_MODULES.contains(name));
         if is_test || UNLAYERED.contains(&module_path[0]) {

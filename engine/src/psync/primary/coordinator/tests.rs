@@ -410,5 +410,5 @@ fn a_failover_waits_for_the_last_admitted_write() {
     assert!(coordinator.take_events().is_empty());
     coordinator.on_ack(replica(1), u64::MAX);
     let events = coordinator.take_events();
-    assert!(matches!(&events[..], [Event::HandOver(to)] if to.port == 6380));
+    std::assert_matches!(&events[..], [Event::HandOver(to)] if to.port == 6380);
 }

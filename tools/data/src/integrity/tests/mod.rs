@@ -323,14 +323,14 @@ fn a_torn_write_is_not_damage() {
             .report()
             .contains("1 parts of incomplete cross-shard commands")
     );
-    assert!(matches!(
+    std::assert_matches!(
         examined.view.scans[1].state,
         State::Torn {
             segment: 0,
             bytes: 512,
             ..
         }
-    ));
+    );
 }
 
 /// Flips a bit in, and truncates at, every block of every file. Durable data must be intact or
