@@ -442,10 +442,6 @@ impl DbStats {
     }
 }
 
-/// Maximum channel name hashes that a core reports for deduplication across cores. Above it, the
-/// counts are summed.
-pub const LISTENED_MAX: usize = crate::pubsub::NAME_HASHES_MAX;
-
 /// One core's statistics.
 #[derive(Clone, Debug)]
 pub struct CoreStats {

@@ -243,8 +243,6 @@ impl Modes {
             | Self::CACHES.0
             | Self::TRACED.0,
     );
-    /// Modes that need a check before each request can take the fast path.
-    pub const LOOKED_AT: Modes = Modes(Self::PER_REQUEST.0 | Self::CHECKED.0);
     /// Exempt from client limits: replicas have their own, the primary must not be dropped, and the
     /// gateway serves many clients.
     pub const UNWEIGHED: Modes = Modes(Self::REPLICA.0 | Self::SOURCE.0 | Self::GATEWAY.0);

@@ -398,7 +398,7 @@ impl<K: Kernel> Core<K> {
             now.since(self.timers.worked_at) < u64::from(self.executor.settings.spin_us) * 1000;
         let accepts_requests =
             || accepts_requests(&self.executor, &self.commit_queue, &self.shared);
-        if until_ns == 0 || spins || !self.mesh.may_sleep_with(accepts_requests) {
+        if until_ns == 0 || spins || !self.mesh.may_sleep(accepts_requests) {
             return Wait::Poll;
         }
         // The periodic tick is due sooner than this. The limit saves a division.

@@ -190,8 +190,8 @@ impl<K: Kernel> Core<K> {
                 self.schedule(ShardTask::Barrier);
             }
             BarrierStep::Safe(number) if number == placed => self.complete_barrier(),
-            // A `Safe` that the next `Draw` has overtaken. No other step is sent.
-            _ => {}
+            // A `Safe` that the next `Draw` has overtaken.
+            BarrierStep::Safe(_) => {}
         }
     }
 

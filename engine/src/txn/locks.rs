@@ -80,12 +80,6 @@ impl LockScope {
 pub enum ReadKind {
     /// Nothing.
     Nothing,
-    /// No longer sent.
-    Reply(Request),
-    /// No longer sent.
-    Records(Vec<(Db, Box<[u8]>)>),
-    /// No longer sent.
-    Presence(Vec<DbKey>),
     /// The shard itself, unless a key watched by the transaction has changed.
     Loan(Transaction),
     /// Nothing, but the transaction's watched keys and quotas are checked.
@@ -101,7 +95,7 @@ impl ReadKind {
             ReadKind::Admission(_, transaction)
             | ReadKind::Excerpts(_, transaction)
             | ReadKind::Loan(transaction) => Some(transaction),
-            _ => None,
+            ReadKind::Nothing => None,
         }
     }
 }
@@ -122,14 +116,8 @@ pub struct LockReply {
 pub enum LockOutcome {
     /// The locks were acquired; includes the requested data.
     Granted(KeyView),
-    /// No longer sent.
-    Busy,
     /// The shard rejects the operation with this error, usually for a limit or quota.
     NoRoom(&'static [u8]),
-    /// No longer sent: [`LockOutcome::NoRoom`] also reports a full disk.
-    NoDisk,
-    /// A value is too large to copy between shards.
-    TooLong,
     /// A watched key changed.
     Changed,
     /// A long-running script is using the shard.
@@ -141,12 +129,6 @@ pub enum LockOutcome {
 pub enum KeyView {
     /// Nothing was asked for.
     Nothing,
-    /// No longer sent.
-    Reply(Vec<u8>),
-    /// No longer sent.
-    Records(Vec<Option<Vec<u8>>>),
-    /// No longer sent.
-    Presence(Vec<bool>),
     /// The core's shard.
     Loan(Box<TransferredShard>),
     /// Excerpts of the locked keys.
@@ -181,8 +163,6 @@ pub struct Replacement {
     pub key: Box<[u8]>,
     /// `None` if the key is missing or must be deleted.
     pub record: Option<Vec<u8>>,
-    /// Always `false`.
-    pub is_kept: bool,
 }
 
 /// The work to do before unlocking.

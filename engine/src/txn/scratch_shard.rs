@@ -119,7 +119,6 @@ fn take_changes(scratch: &mut Shard, writes: bool, now: u64) -> Vec<Replacement>
         db,
         key: key.into(),
         record: scratch.export(db, &scratch.key(key), now),
-        is_kept: false,
     };
     written.into_iter().map(export).collect()
 }

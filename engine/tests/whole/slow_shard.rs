@@ -219,7 +219,7 @@ fn returned_credit_wakes(batch_bytes: usize) -> bool {
     assert!(batches >= BATCHES_IN_FLIGHT_MAX);
     let charged_bytes = batch_bytes.min(BATCH_BYTES_TARGET);
     assert!((batches - 1) * charged_bytes < BATCHES_IN_FLIGHT_MAX * BATCH_BYTES_TARGET);
-    assert!(sender.mesh.may_sleep() && !sender.is_woken(&net));
+    assert!(sender.mesh.may_sleep(|| true) && !sender.is_woken(&net));
 
     while receiver.mesh.has_work() {
         batches -= std::iter::from_fn(|| receiver.mesh.next_requests()).count();
@@ -249,7 +249,7 @@ fn a_core_sleeps_until_its_responses_are_taken() {
     }
     assert!(receiver.mesh.next_requests().is_none());
     receiver.publish();
-    assert!(receiver.mesh.may_sleep() && !receiver.is_woken(&net));
+    assert!(receiver.mesh.may_sleep(|| true) && !receiver.is_woken(&net));
 
     while sender.mesh.has_work() {
         while sender.mesh.next_responses().is_some() {}
@@ -268,7 +268,7 @@ fn the_end_of_a_push_backlog_wakes_the_sender() {
         sender.mesh.push(RECEIVER, message, None, 100_000);
     }
     sender.publish();
-    assert!(sender.mesh.may_sleep() && !sender.is_woken(&net));
+    assert!(sender.mesh.may_sleep(|| true) && !sender.is_woken(&net));
 
     let mut bytes_left = usize::MAX;
     while receiver.mesh.next_push(&mut bytes_left).is_some() {}

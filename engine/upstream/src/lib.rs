@@ -14,7 +14,7 @@ pub use classify::{CommandClass, replay_arguments};
 pub use handshake::{announce_capabilities, stream_database};
 pub use peer::{Answer, Peer};
 pub use requests::{Next, Requests};
-pub use restore::{Storing, put_store};
+pub use restore::Storing;
 pub use search::{is_repeated_definition, search_definition};
 
 use std::fmt;

@@ -23,23 +23,6 @@ pub struct Storing {
     pub dialect: Option<Dialect>,
 }
 
-/// Appends a request that stores a value, overwriting only if `replaces`. Appends nothing for an
-/// unsupported value.
-pub fn put_store(
-    out: &mut Vec<u8>,
-    key: &[u8],
-    value: &Value<'_>,
-    expires_at_ms: Option<u64>,
-    replaces: bool,
-) {
-    let storing = Storing {
-        expires_at_ms,
-        replaces,
-        ..Storing::default()
-    };
-    storing.put_value(out, key, value);
-}
-
 impl Storing {
     /// Appends a request that stores a value. Appends nothing for an unsupported one.
     pub fn put_value(self, out: &mut Vec<u8>, key: &[u8], value: &Value<'_>) {

@@ -216,9 +216,4 @@ impl SimNet {
     pub fn client_close(&self, client: ClientId) {
         self.0.borrow_mut().client_close(client.0);
     }
-
-    /// Resets the connection, as a network failure would. Both ends see the reset.
-    pub fn client_reset(&self, client: ClientId) {
-        self.0.borrow_mut().reset(client.0);
-    }
 }

@@ -197,26 +197,13 @@ impl Handle {
         });
     }
 
-    /// Takes the next event for `core`.
-    pub fn next_event(&self, core: u16) -> Option<Event> {
-        match self.next_input(core)? {
-            CoreInput::Event(event) => Some(event),
-            _ => panic!("the cores of an asynchronous group must call `next_input`"),
-        }
-    }
-
-    /// Like [`Handle::next_event`], including the messages of an asynchronous group.
+    /// Takes the next event for `core`, or the next message of an asynchronous group.
     pub fn next_input(&self, core: u16) -> Option<CoreInput> {
         let input = self.events[usize::from(core)].try_recv().ok()?;
         if let CoreInput::Event(Event::Broadcast(message)) = &input {
             self.shared.incoming.release(message);
         }
         Some(input)
-    }
-
-    /// Whether an event is waiting for `core`.
-    pub fn has_event(&self, core: u16) -> bool {
-        !self.events[usize::from(core)].is_empty()
     }
 
     /// Whether no later leader can exist at `now_ns`, which must be read from the shard's clock

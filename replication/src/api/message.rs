@@ -95,8 +95,6 @@ pub enum Request {
         /// of them reload.
         dirty: bool,
     },
-    /// Gives up leadership, if this node leads.
-    StepDown,
     /// Asks a quorum to confirm leadership. The answer is [`Event::ReadConfirmed`] or
     /// [`Event::Demote`].
     ReadIndex {

@@ -307,7 +307,6 @@ impl Node {
                 state.leading = false;
                 state.dirty = dirty;
             }),
-            Request::StepDown => self.step_down("the engine asked for it"),
             Request::SnapshotFinished(snapshot) => {
                 spawn(self.clone().record_snapshot(core, snapshot))
             }

@@ -214,7 +214,7 @@ impl Nodes {
             for (running, config) in self.running.iter_mut().zip(&self.configs) {
                 let Some(running) = running else { continue };
                 while let Some((core, event)) =
-                    (0..2).find_map(|core| Some((core, running.handle.next_event(core)?)))
+                    (0..2).find_map(|core| Some((core, next_event(&running.handle, core)?)))
                 {
                     running.handle_event(config, core, event);
                 }
@@ -336,4 +336,11 @@ fn report_skip_without_glommio() {
         thread.name().unwrap_or_default()
     );
     std::io::stderr().write_all(line.as_bytes()).unwrap();
+}
+
+fn next_event(handle: &Handle, core: u16) -> Option<Event> {
+    match handle.next_input(core)? {
+        replication::CoreInput::Event(event) => Some(event),
+        _ => panic!("these nodes are no asynchronous group"),
+    }
 }

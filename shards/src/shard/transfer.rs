@@ -83,25 +83,6 @@ impl Shard {
         self.expirer.arm(&mut self.heap, handle, now);
     }
 
-    /// Like [`Shard::import`], for a stream whose entries are unchanged. As with an in-place change
-    /// to its groups, `WATCH` and client tracking are not notified.
-    ///
-    /// # Errors
-    /// If the bytes are not a valid record.
-    pub fn import_kept(
-        &mut self,
-        db: Db,
-        key: &Key<'_>,
-        record: &[u8],
-        now: u64,
-    ) -> Result<(), MalformedRecord> {
-        let noted = std::mem::replace(&mut self.records_key_events, false);
-        let outcome = self.import(db, key, record, now);
-        self.records_key_events = noted;
-        self.touch_key(db, key.bytes, Fate::Kept);
-        outcome
-    }
-
     /// Deletes a long string, but keeps its allocation. The caller must report the key as removed.
     /// `None`, without changes, for any other value.
     pub(super) fn take_long_string(

@@ -35,16 +35,8 @@ const WIDENINGS_MAX: u8 = 2;
 /// A barrier protocol message. The number identifies the barrier.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BarrierStep {
-    /// No longer sent.
-    Want,
-    /// No longer sent.
-    Pause(u64),
-    /// No longer sent.
-    Quiet(u64),
     /// Place the barrier at this point of the request order.
     Draw(u64),
-    /// No longer sent.
-    Durable(u64),
     /// The WALs of all its cores are durable up to the barrier.
     Safe(u64),
 }

@@ -16,7 +16,6 @@ use crate::txn::shard_transfer::BUSY;
 use base::request::{ReplyHandle, Request};
 use base::slot_map::CoreId;
 use netio::{ConnId, Kernel};
-use persistence::wal::buffer::TOO_LARGE;
 use shards::command::COMMANDS_BY_NUMBER;
 use std::collections::BTreeMap;
 
@@ -165,11 +164,7 @@ impl<K: Kernel> Core<K> {
             }
             LockOutcome::Changed => op.outcome = Some(Outcome::Changed),
             LockOutcome::NoRoom(error) => op.outcome = Some(Outcome::Refused(error)),
-            LockOutcome::NoDisk => {
-                op.outcome = Some(Outcome::Refused(self.executor.journal.write_error()))
-            }
-            LockOutcome::TooLong => op.outcome = Some(Outcome::Refused(TOO_LARGE)),
-            LockOutcome::InScript | LockOutcome::Busy => op.outcome = Some(Outcome::Refused(BUSY)),
+            LockOutcome::InScript => op.outcome = Some(Outcome::Refused(BUSY)),
         }
         if op.count_response() {
             let op = self.txn.take_operation(id.number);

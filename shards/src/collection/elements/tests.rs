@@ -409,7 +409,10 @@ fn wrong_type_is_rejected() {
     shard.put(DB, &key, Kind::String, b"v", Expiry::Never, NOW);
     for kind in [Kind::Set, Kind::Hash] {
         assert!(Editor::open(&mut shard, DB, key, kind, NOW).is_err());
-        assert!(matches!(shard.peek_view(DB, &key, kind, NOW), Err(WrongKind)));
+        assert!(matches!(
+            shard.peek_view(DB, &key, kind, NOW),
+            Err(WrongKind)
+        ));
     }
 }
 

@@ -19,15 +19,10 @@ use std::sync::atomic::{Ordering, fence};
 
 impl<W: Wake, M: Message> Mesh<W, M> {
     /// Announces that this core is about to sleep. Returns `false` if it must not, because work is
-    /// pending.
-    pub fn may_sleep(&mut self) -> bool {
-        self.may_sleep_with(|| true)
-    }
-
-    /// Like [`Mesh::may_sleep`], but queued requests count only if the caller `accepts_requests`.
+    /// pending. Queued requests count only if the caller `accepts_requests`.
     /// That is asked after the fence, so it may read what a sender has written before publishing.
     #[inline(always)]
-    pub fn may_sleep_with(&mut self, accepts_requests: impl FnOnce() -> bool) -> bool {
+    pub fn may_sleep(&mut self, accepts_requests: impl FnOnce() -> bool) -> bool {
         // The only core has no other sender, so it needs neither the flag nor the fence.
         if self.links.len() == 1 {
             self.is_unused = self.is_unused || !self.has_work();
