@@ -508,7 +508,7 @@ impl Users {
             return Err(b"a role line requires a role name".to_vec());
         };
         if let Some(why) = role_name_error(name) {
-            return Err([b"invalid role name: ", why.text().as_bytes()].concat());
+            return Err([b"invalid role name: ", why.as_bytes()].concat());
         }
         if !seen.insert(name) {
             return Err([b"Duplicate role '", *name, b"'"].concat());

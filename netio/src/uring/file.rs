@@ -375,11 +375,10 @@ mod tests {
         let (mut operation, _) = after(Kind::WriteAndSync, None, None);
         operation.transferred = Some(4 * 4096);
         operation.synced = Some(0);
-        assert!(matches!(
-            operation.next(4),
-            Next::Submit,
+        assert!(
+            matches!(operation.next(4), Next::Submit),
             "the write was submitted without its sync"
-        ));
+        );
         operation.partial_submits = 4;
         operation.synced = Some(0);
         std::assert_matches!(outcome_of(operation.next(4)), Ok(FileDone::Wrote { .. }));

@@ -37,7 +37,7 @@ pub struct Damage {
     /// A description of the corruption.
     pub why: String,
     /// The data directory, for the repair advice.
-    pub directory: PathBuf,
+    pub directory: Box<Path>,
     /// What would be lost without it, where that is known.
     pub loss: Option<Loss>,
 }
@@ -114,7 +114,7 @@ impl RecoveryError {
             file,
             at,
             why: why.into(),
-            directory: directory.to_owned(),
+            directory: directory.into(),
             loss: None,
         })
     }
@@ -143,7 +143,7 @@ impl RecoveryError {
             file,
             at,
             why: why.into(),
-            directory: directory.to_owned(),
+            directory: directory.into(),
             loss: Some(loss),
         })
     }
