@@ -179,11 +179,6 @@ impl Stream {
         self.undo.record(|| Undo::Producers(before));
     }
 
-    /// For a stream that is not stored yet.
-    pub(crate) fn drop_producers(&mut self) {
-        self.producers = None;
-    }
-
     /// All groups, by name.
     pub(crate) fn groups(&self) -> impl ExactSizeIterator<Item = (&[u8], &Group)> {
         self.groups.iter().map(|(name, group)| (&**name, group))

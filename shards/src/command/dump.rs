@@ -6,7 +6,6 @@ use crate::key::{Db, Key};
 use crate::rdb::{self, Restored};
 use crate::shard::{Cursor, Deadline, Expiry, Shard, Usage};
 use crate::value::{Type, ValueType, with_type};
-use store::FeatureLevel;
 
 /// `DUMP key`
 pub fn dump(shard: &mut Shard, call: &mut Call<'_, '_>) {
@@ -38,17 +37,10 @@ pub fn restore(shard: &mut Shard, call: &mut Call<'_, '_>) {
             (ttl as u64).saturating_add(call.now).min(i64::MAX as u64),
         )),
     };
-    let mut value = match rdb::decode_for_shard(call.args.get(3), shard.pack_limits()) {
+    let value = match rdb::decode_for_shard(call.args.get(3), shard.pack_limits()) {
         Ok(value) => value,
         Err(error) => return call.reply.error_static(error.text()),
     };
-    if let Restored::Stream(stream) = &mut value
-        && shard.feature_level() < FeatureLevel::V6
-    {
-        // Only replay gets here. Below level 6, the command dropped this state when it ran, and
-        // the log has the payload as it was sent.
-        stream.drop_producers();
-    }
     let (value_type, bytes) = type_and_bytes(&value);
     if !call.has_level(shard, value_type.level(), "this value type") {
         return;
