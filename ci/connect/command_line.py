@@ -50,7 +50,7 @@ def wrong_kinds_of_file(source: Source) -> None:
     files = {
         "empty": b"",
         "blank": b"\nsecret\n",
-        "utf16": "secret".encode("utf-16"),
+        "utf16": certificate.decode().encode("utf-16"),
         "gzip": gzip.compress(certificate),
         "text": b"a = 1\n",
     }
@@ -60,7 +60,7 @@ def wrong_kinds_of_file(source: Source) -> None:
         for flag, name, cause in [
             ("password-file", "empty", "the password (first line) is empty"),
             ("postgres-password-file", "blank", "the password (first line) is empty"),
-            ("password-file", "utf16", "the file is UTF-16"),
+            ("password-file", "utf16", "expected a password"),
             ("password-file", "app.key", "expected a password"),
             ("cacert", "gzip", "expected a text file"),
             ("cacert", "ca.key", "no PEM certificate"),

@@ -128,10 +128,15 @@ def case_redis_cli_rdb(ours: Server) -> None:
 def case_utf16_password(ours: Server) -> None:
     path = Path(ours.folder.name, "password")
     path.write_text("secret", encoding="utf-16")
-    for command in (f"status -p {ours.port} --password-file", f"bench -p {ours.port} --password-file",
-                    f"export jsonl {path}.jsonl --from {url(ours)} --from-password-file"):
-        done = subprocess.run([COREWHEEL, *command.split(), path], capture_output=True, text=True, timeout=60, check=False)
-        assert done.returncode != 0 and "the file is UTF-16" in done.stderr, done
+    run(ours, "ACL SETUSER wide on >secret ~* &* +@all")
+    source = url(ours).replace("://", "://wide@")
+    for command in (
+        f"status -p {ours.port} --user wide --password-file",
+        f"bench -p {ours.port} --closed -n 10 --warmup 0 --user wide --password-file",
+        f"export jsonl {path}.jsonl --from {source} --from-password-file",
+    ):
+        tool(*command.split(), path)
+    run(ours, "ACL DELUSER wide")
 
 
 def case_retention(_: Server) -> None:

@@ -81,7 +81,7 @@ class Shell(unittest.TestCase):
         self.assertIn("stdin:1: bad.sql:3", self.sql(stdin="\\i bad.sql\nINSERT INTO account VALUES (3);", status=FAILED))
         self.sql("-c", "INSERT INTO account VALUES (4); SELECT 1 / 0", "-c", "INSERT INTO account VALUES (5)", status=FAILED)
         self.assertIn("unknown command", self.sql(stdin="\\nope\nINSERT INTO account VALUES (6);", status=USAGE))
-        self.assertIn("UTF-16", self.sql(stdin="DELETE FROM account;".encode("utf-16"), status=USAGE))
+        self.assertIn("né", self.sql(stdin="SELECT 'né';".encode("utf-16")))
         unfinished = "BEGIN; INSERT INTO account VALUES (7);"
         self.assertIn("rolled back", self.sql("-X", "-v", "ON_ERROR_STOP=1", stdin=unfinished, status=FAILED))
         self.assertEqual(self.ids(), [1])

@@ -21,7 +21,7 @@ use wire::{Args, Reply};
 /// - `LOCATE store` returns the name of this group, the core that owns the store, the group's
 ///   number and the query worker's token.
 /// - `LOGIN` follows `GATEWAY AS`. It returns the caller, and when its token expires or 0.
-/// - `USERS` lists those who may use SQL. `USERS GENERATIONS` pairs each with its generation.
+/// - `USERS GENERATIONS` lists those who may use SQL, each with its generation.
 /// - `GENERATION name` returns a number that rises whenever a user with that name is deleted.
 /// - `SCRAM user` returns the SCRAM verifier that the user was given last, or null.
 /// - `REVOKED user secret` returns whether a session's secret is a token that is no longer valid.
@@ -51,7 +51,6 @@ pub(super) fn serve<K: Kernel>(
             conn.modes.set(Modes::GUEST, false);
             reply.integer(ctx.slot_map().core_of(Slot::of(args.get(3))).0.into());
         }
-        (b"LEVEL", 3) => reply.integer(ctx.shared().feature_level().0.into()),
         (b"SNAPSHOTSONLY", 3) => reply.integer(
             (ctx.settings().dir.is_some()
                 && ctx.settings().durability_policy().level(Db(0)) == Level::None)
@@ -100,13 +99,6 @@ pub(super) fn serve<K: Kernel>(
         }
         (b"USERS" | b"GENERATION" | b"SCRAM", _) if !ctx.knows_users() => {
             reply.error("LOADING Corewheel is loading the dataset in memory")
-        }
-        (b"USERS", 3) => {
-            let users = sql_users(ctx.users(), args);
-            reply.array(users.len());
-            users
-                .into_iter()
-                .for_each(|user| describe(user, args, &mut reply));
         }
         (b"USERS", 4) if args.get(3) == b"GENERATIONS" => {
             let users = sql_users(ctx.users(), args);

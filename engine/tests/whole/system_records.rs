@@ -346,14 +346,11 @@ fn acl_file_may_have_comments_and_bom() {
             "GET k => -NOAUTH; AUTH app a#b; GET k => nil; SET k v => -NOPERM",
         );
     }
-    std::fs::write(&file.0, b"\xFF\xFEu\0s\0").unwrap();
+    let wide = "\u{feff}user wide on nopass\r\n".encode_utf16();
+    std::fs::write(&file.0, Vec::from_iter(wide.flat_map(u16::to_le_bytes))).unwrap();
     let settings = world.settings_mut();
-    assert!(
-        Users::new(settings)
-            .read(&file.0, settings)
-            .unwrap_err()
-            .ends_with(b"UTF-16; save it as UTF-8")
-    );
+    let users = Users::new(settings).read(&file.0, settings).unwrap();
+    assert!(users.get(b"wide").is_some_and(|user| user.is_on));
 }
 
 #[test]

@@ -4,7 +4,7 @@ use crate::ToolError;
 use crate::deployment::Deployment;
 use crate::server::field;
 use shards::rdb::KeyUsage;
-use shards::rdb::{Decoded, Entry, Value};
+use shards::rdb::{Entry, Value, decode};
 use upstream::Answer;
 use wire::Code;
 
@@ -79,7 +79,7 @@ impl KeyReader {
                 }
                 _ => return visit(key, Found::Absent),
             };
-            let decoded = is_dump.then(|| shards::rdb::decode(&bytes).ok());
+            let decoded = is_dump.then(|| decode(&bytes).ok());
             let value = match &decoded {
                 None => Value::String(&bytes),
                 Some(Some(decoded)) => decoded.value(),

@@ -80,7 +80,6 @@ const PURE: &[Pure] = &[
             "engine/persistence/src/raft_log/standalone_wal.rs",
             "engine/src/runtime/replication_shard.rs",
             // Small files that are read at startup or by an administrative command.
-            "engine/auth/src/compat.rs",
             "engine/auth/src/jwt",
             "engine/auth/src/users.rs",
             "engine/src/commands/info.rs",
@@ -99,7 +98,6 @@ const PURE: &[Pure] = &[
             "engine/base/src/clock/stopwatch.rs",
             // Types only.
             "engine/auth/src/lockout.rs",
-            "engine/src/compat.rs",
             "engine/src/exec/authorize.rs",
             "engine/config/src/gateway_socket.rs",
             "engine/src/runtime/banner.rs",

@@ -172,7 +172,7 @@ pub fn users(
     }
     let mut users = configured
         .with_records(&stored)
-        .map_err(|(name, why)| SystemRecordError::Invalid(name, why.to_owned()))?;
+        .map_err(|(name, why)| SystemRecordError::Invalid(name, why.to_string()))?;
     // Only a standalone server applies edits, and it is always at the latest feature level.
     users.advance_generations_since(&unedited);
     if let Some(password) =

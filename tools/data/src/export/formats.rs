@@ -146,7 +146,8 @@ impl Serialize for Shown<'_> {
                     });
                     serializer.collect_seq(entries)
                 }
-                Kind::List | Kind::Set | Kind::String => {
+                Kind::String | Kind::Json | Kind::Bloom => unreachable!("not a collection"),
+                Kind::List | Kind::Set => {
                     serializer.collect_seq(value.elements().map(|element| encoding.put(element)))
                 }
             },
@@ -181,14 +182,7 @@ impl<'a> Record<'a> {
         let encoding = Encoding::of(key, value);
         let kind = match value {
             Value::String(_) => "string",
-            Value::Collection(value) => match value.kind() {
-                Kind::List => "list",
-                Kind::Set => "set",
-                Kind::SortedSet => "zset",
-                Kind::Hash => "hash",
-                Kind::Stream => "stream",
-                Kind::String => "string",
-            },
+            Value::Collection(value) => value.kind().name(),
             Value::Json(_) => "json",
             Value::Bloom(_) => "bloom",
             Value::Other(kind) => kind.name(),

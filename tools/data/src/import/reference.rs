@@ -9,7 +9,7 @@ use super::expiry::TimeArgument;
 use super::verify::{KeyState, hash};
 use crate::ToolError;
 use shards::command::{COMMANDS_BY_NUMBER, Call, Command, Handler, Resolved, keys_of, resolve};
-use shards::rdb::{Decoded, Entry};
+use shards::rdb::{Entry, decode};
 use shards::shard::Cursor;
 use shards::{Db, KeySeed, Shard, ShardConfig};
 use std::collections::HashSet;
@@ -106,10 +106,7 @@ impl Reference {
         let Ok(Some((Value::Bulk(payload), _))) = Value::take(&reply) else {
             return None;
         };
-        Some(KeyState::of(
-            &shards::rdb::decode(&payload).ok()?.value(),
-            expires_at_ms,
-        ))
+        Some(KeyState::of(&decode(&payload).ok()?.value(), expires_at_ms))
     }
 
     fn db(&self, db: u32) -> Option<Db> {

@@ -6,7 +6,7 @@ use crate::deployment::Deployment;
 use crate::{ToolError, now_ms};
 use shards::Kind;
 use shards::json;
-use shards::rdb::{Decoded, Value};
+use shards::rdb::{Value, decode};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use upstream::Answer;
 
@@ -65,7 +65,8 @@ impl Digest {
             Value::Bloom(filter) => digest.add(("bloom", filter.packed())),
             Value::Other(_) => {}
             Value::Collection(value) => match value.kind() {
-                Kind::List | Kind::String => value
+                Kind::String | Kind::Json | Kind::Bloom => unreachable!("not a collection"),
+                Kind::List => value
                     .elements()
                     .enumerate()
                     .for_each(|item| digest.add(("list", item))),
@@ -146,7 +147,7 @@ impl KeyState {
             expires_at_ms: None,
         };
         let mut states = servers.query(db, &[b"DUMP"], keys, |reply| match reply {
-            Answer::Bulk(payload) => shards::rdb::decode(&payload)
+            Answer::Bulk(payload) => decode(&payload)
                 .ok()
                 .map_or(KeyState::Unsupported, |value| {
                     KeyState::of(&value.value(), None)
