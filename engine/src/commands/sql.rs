@@ -15,7 +15,6 @@ use telemetry::sql_statements::{FIELDS, Statement};
 use wire::{Args, Reply};
 
 /// - `ATTACH store` gives the connection full access, and returns the core that owns the store.
-/// - `LEVEL` returns the feature level.
 /// - `SNAPSHOTSONLY` returns whether a restart finds each store as of another moment, because there
 ///   are snapshots but no WAL.
 /// - `LOCATE store` returns the name of this group, the core that owns the store, the group's
