@@ -45,7 +45,12 @@ pub(crate) struct ServerOptions {
     #[arg(long, value_name = "NAME")]
     user: Option<String>,
     /// Password; visible in the process list, so prefer --password-file or COREWHEEL_PASSWORD
-    #[arg(long, short = 'a', visible_alias = "pass", conflicts_with = "password_file")]
+    #[arg(
+        long,
+        short = 'a',
+        visible_alias = "pass",
+        conflicts_with = "password_file"
+    )]
     password: Option<String>,
     /// File whose first line is the password [default: the URL's, or $COREWHEEL_PASSWORD]
     #[arg(long, value_name = "FILE")]

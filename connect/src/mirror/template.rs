@@ -88,9 +88,7 @@ impl Template {
 /// As in SQL, a name keeps its upper-case letters only in double quotes.
 pub(super) fn parse_identifier(text: &str) -> Parsed<String> {
     let text = text.trim();
-    match text
-        .strip_circumfix('"', '"')
-    {
+    match text.strip_circumfix('"', '"') {
         Some(quoted) => Ok(quoted.replace("\"\"", "\"")),
         None if text.is_empty() || text.contains('"') => {
             Err(format!("{text:?} is not a column's name"))

@@ -162,7 +162,7 @@ impl Pipeline {
         }
         storing.dialect = self.dialect;
         self.submit(purpose, db, key, tally, |out| {
-            storing.put_value(out, key, &value)
+            storing.put_value(out, key, value)
         })
     }
 
