@@ -9,9 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 struct CoreQueue {
     /// Payloads, each with the barrier that it waits for.
     payloads: VecDeque<(u64, Payload)>,
-    /// The last barrier of all cores that this one has reached.
-    barrier: u64,
-    /// This core's last barrier of some cores that they have all reached.
+    /// This core's last barrier that all of its cores have reached.
     released: u64,
 }
 
@@ -50,11 +48,14 @@ impl Cutter {
             .push_back((barrier, payload));
     }
 
-    pub(crate) fn reach_barrier(&mut self, core: u16, barrier: u64) {
-        self.queues[usize::from(core)].barrier = barrier;
+    /// Lets every payload into the next cut, whatever barrier it waits for.
+    pub(crate) fn release_all(&mut self) {
+        for queue in &mut self.queues {
+            queue.released = u64::MAX;
+        }
     }
 
-    pub(crate) fn reach_scoped_barrier(&mut self, core: u16, barrier: u64, scope: BarrierScope) {
+    pub(crate) fn reach_barrier(&mut self, core: u16, barrier: u64, scope: BarrierScope) {
         let open = self.open_barriers.entry(scope.number).or_default();
         open.reached.push((core, barrier));
         open.splits_write |= !scope.has_all_peers;
@@ -73,18 +74,12 @@ impl Cutter {
     /// Takes each core's payloads up to the first one whose barrier another core has yet to reach.
     /// `taken` sees each with its core.
     pub(crate) fn cut(&mut self, mut taken: impl FnMut(usize, &Payload)) -> Vec<Payload> {
-        let reached = self
-            .queues
-            .iter()
-            .map(|queue| queue.barrier)
-            .min()
-            .unwrap_or(0);
         let mut cut = Vec::new();
         for (core, queue) in self.queues.iter_mut().enumerate() {
             let ready = queue
                 .payloads
                 .iter()
-                .take_while(|(barrier, _)| *barrier <= reached.max(queue.released))
+                .take_while(|(barrier, _)| *barrier <= queue.released)
                 .count();
             for (_, payload) in queue.payloads.drain(..ready) {
                 taken(core, &payload);

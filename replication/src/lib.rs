@@ -29,8 +29,8 @@ pub use api::address::{check_address, socket_path};
 pub use api::admin::{AdminError, AdminReply, AdminRequest, Digest};
 pub use api::codec::{Codec, FrameDecoder, FrameEncoder, PlainCodec};
 pub use api::config::{
-    Config, Discovery, InjectedBug, Limits, MEMBERS_MAX, NodeInfo, PeerSource, PeerTls,
-    SECRET_BYTES_MIN, Timeouts,
+    Config, Discovery, InjectedBug, Limits, MEMBERS_MAX, NodeInfo, PeerSecrets, PeerSource,
+    PeerTls, Timeouts,
 };
 pub use api::definitions::{DefinitionChange, DefinitionKey, DefinitionUpdate, Definitions};
 pub use api::groups::{
@@ -38,7 +38,6 @@ pub use api::groups::{
     REGISTRATION_SERVICE, Registration, Responder, Topology,
 };
 pub use api::handle::{BROADCAST_BYTES_MAX, Handle, Synced, WakeCore};
-pub use api::links::PeerSecrets;
 pub use api::message::BarrierScope;
 pub use api::message::{Batch, Event, Payload, Request, Snapshot};
 pub use api::profile::{Capacity, LargerVoter, Profile};

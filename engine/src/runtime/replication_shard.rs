@@ -8,11 +8,10 @@ use config::settings::Settings;
 use netio::{Facts, Wake};
 use persistence::data_dir::DataDir;
 use persistence::recovery::RecoveryError;
-use replication::{PeerSecrets, Shard};
+use replication::Shard;
 use shards::wal::{segment_of, snapshot_id, snapshot_name};
 use std::fmt::Display;
 use std::net::TcpListener;
-use std::num::NonZeroU64;
 use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::sync::Arc;
@@ -29,9 +28,6 @@ pub(super) struct MemberSetup {
     config: replication::Config,
     initial_snapshot: Option<u64>,
     listener: OwnedFd,
-    supervision: replication::Supervision,
-    secrets: Option<Arc<dyn PeerSecrets>>,
-    sync_rate: Option<NonZeroU64>,
 }
 
 impl MemberSetup {
@@ -54,11 +50,6 @@ impl MemberSetup {
                  first"
             )));
         }
-        let secrets = config
-            .secret
-            .as_ref()
-            .map(|read| settings.peer_secrets(read));
-        let secrets = secrets.transpose().map_err(refused)?;
         let listener = match replication::socket_path(&config.node.peer_address) {
             Some(path) => replication::listen_on_socket(path)
                 .map_err(|error| format!("{}: {error}", path.display())),
@@ -98,9 +89,6 @@ impl MemberSetup {
             config,
             initial_snapshot,
             listener,
-            supervision: settings.supervision(),
-            secrets,
-            sync_rate: settings.sync_rate(),
         }))
     }
 
@@ -111,13 +99,6 @@ impl MemberSetup {
             ..self.config
         })
         .map_err(refused)?;
-        handle.supervise(self.supervision);
-        if let Some(secrets) = self.secrets {
-            handle.use_secrets(secrets);
-        }
-        if let Some(bytes_per_second) = self.sync_rate {
-            handle.limit_sync_rate(bytes_per_second);
-        }
         shared.replica_set.attach(handle, Some(netio::boottime_ns));
         if let Some(id) = self.initial_snapshot {
             shared

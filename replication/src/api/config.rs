@@ -1,8 +1,9 @@
 //! The configuration of one node.
 
-use crate::{Codec, Error, PlainCodec};
+use crate::{Codec, Error, PlainCodec, Supervision};
 use std::collections::BTreeMap;
 use std::io;
+use std::num::NonZeroU64;
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -10,9 +11,20 @@ use std::time::Duration;
 
 /// The most members, voters and learners together, in one replica set.
 pub const MEMBERS_MAX: usize = 32;
-/// The shortest shared secret, in bytes.
-pub const SECRET_BYTES_MIN: usize = 16;
 const NODE_INFO_BYTES_MAX: usize = 4096;
+
+/// Shared secrets, requested for each connection so that they can change without a restart.
+pub trait PeerSecrets: Send + Sync {
+    /// The secrets that this node accepts: at least one. It tries them in this order when it connects.
+    fn current(&self) -> Vec<Vec<u8>>;
+}
+
+/// One secret that never changes.
+impl<const N: usize> PeerSecrets for [u8; N] {
+    fn current(&self) -> Vec<Vec<u8>> {
+        vec![self.to_vec()]
+    }
+}
 
 /// Everything that the replication shard needs to start.
 #[derive(Clone)]
@@ -31,7 +43,7 @@ pub struct Config {
     /// block.
     pub accept_tunnel: Option<Arc<dyn Fn() -> io::Result<UnixStream> + Send + Sync>>,
     /// Authenticates and encrypts peer connections.
-    pub secret: Option<Vec<u8>>,
+    pub secrets: Option<Arc<dyn PeerSecrets>>,
     /// Mutual TLS between peers.
     pub tls: Option<Arc<dyn PeerTls>>,
     /// Compresses and encrypts the log.
@@ -40,6 +52,10 @@ pub struct Config {
     pub timeouts: Timeouts,
     /// Memory and disk limits.
     pub limits: Limits,
+    /// When a node counts as unable to serve.
+    pub supervision: Supervision,
+    /// The most bytes per second of all snapshots and full syncs that this node sends.
+    pub sync_rate: Option<NonZeroU64>,
     /// A deliberate bug, for testing the simulator. It is ignored without the `injected-bugs`
     /// feature.
     pub injected_bug: Option<InjectedBug>,
@@ -59,11 +75,13 @@ impl Config {
             },
             discovery: Discovery::default(),
             accept_tunnel: None,
-            secret: None,
+            secrets: None,
             tls: None,
             codec: Arc::new(PlainCodec),
             timeouts: Timeouts::default(),
             limits: Limits::default(),
+            supervision: Supervision::default(),
+            sync_rate: None,
             injected_bug: None,
         }
     }
@@ -86,14 +104,6 @@ impl Config {
             "the suspect timeout must be at least two heartbeat intervals, and at most the dead \
              timeout"
                 .into()
-        } else if self
-            .secret
-            .as_ref()
-            .is_some_and(|secret| secret.len() < SECRET_BYTES_MIN)
-        {
-            format!("the peer secret must have at least {SECRET_BYTES_MIN} bytes")
-        } else if self.cluster_name.is_empty() || self.cluster_name.len() > 255 {
-            "the cluster name must have 1 to 255 bytes".into()
         } else if !(1..=1 << 20).contains(&self.limits.fragment_bytes) {
             "the fragment size must be between 1 byte and 1 MiB".into()
         } else if self.node.permanent_learner && self.discovery.sources.is_empty() {

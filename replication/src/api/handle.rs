@@ -1,8 +1,8 @@
 //! The engine's ends of the channels to the replication shard.
 
 use crate::{
-    AdminError, AdminReply, AdminRequest, BarrierScope, CoreInput, DefinitionUpdate, Directory,
-    Event, GroupId, Intervention, MemberId, Network, Request, Status, Stream, Topology,
+    AdminError, AdminReply, AdminRequest, CoreInput, DefinitionUpdate, Directory, Event, GroupId,
+    Intervention, MemberId, Network, Request, Status, Stream, Topology,
 };
 use std::collections::BTreeMap;
 use std::os::unix::net::UnixStream;
@@ -20,13 +20,6 @@ pub(crate) type AdminCallback = Box<dyn FnOnce(Result<AdminReply, AdminError>) +
 
 pub(crate) enum Input {
     Core(u16, Request),
-    /// See [`Handle::reach_barrier`].
-    Barrier {
-        core: u16,
-        term: u64,
-        barrier: u64,
-        scope: BarrierScope,
-    },
     /// See [`Handle::define`].
     Define(u16, DefinitionUpdate),
     Admin(AdminRequest, AdminCallback),
@@ -112,7 +105,6 @@ pub(crate) struct Shared {
     /// Present in an asynchronous group.
     pub(crate) stream: Option<Arc<Stream>>,
     pub(crate) stored: super::definitions::Stored,
-    pub(crate) links: super::links::LinkSettings,
     pub(crate) providers: super::providers::Providers,
     pub(crate) health_signals: super::supervision::HealthSignals,
 }
@@ -184,17 +176,6 @@ impl Handle {
     /// Sends a request from `core`. It is dropped if the shard has stopped.
     pub fn send(&self, core: u16, request: Request) {
         let _ = self.inbox.send(Input::Core(core, request));
-    }
-
-    /// Like [`Request::Barrier`], for a barrier that only some cores place. `barrier` counts those
-    /// that this core has placed, as does the field of its [`Request::Append`].
-    pub fn reach_barrier(&self, core: u16, term: u64, barrier: u64, scope: BarrierScope) {
-        let _ = self.inbox.send(Input::Barrier {
-            core,
-            term,
-            barrier,
-            scope,
-        });
     }
 
     /// Takes the next event for `core`, or the next message of an asynchronous group.

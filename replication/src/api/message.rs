@@ -75,12 +75,13 @@ pub enum Request {
         /// payload and the core's later ones wait until all cores of that barrier have reached it.
         barrier: u64,
     },
-    /// This core has sent every payload that this barrier of all cores, or an earlier one, covers.
+    /// This core has sent every payload that this barrier, or an earlier one, covers.
     Barrier {
         /// From [`Event::Promote`].
         term: u64,
-        /// Increases within a term.
+        /// Counts the barriers that this core has placed, as does the field of `Append`.
         barrier: u64,
+        scope: BarrierScope,
     },
     /// Answers [`Event::Load`].
     Loaded,

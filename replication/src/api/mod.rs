@@ -7,7 +7,6 @@ pub(crate) mod config;
 pub(crate) mod definitions;
 pub(crate) mod groups;
 pub(crate) mod handle;
-pub(crate) mod links;
 pub(crate) mod message;
 pub(crate) mod profile;
 pub(crate) mod providers;

@@ -2,11 +2,11 @@
 
 use super::handle::{Input, lock};
 use super::profile::{Profile, Voter};
-use crate::{AdminError, AdminReply, CopyStatus, Detector, Handle, MemberId};
+use crate::{AdminError, AdminReply, Config, CopyStatus, Detector, Handle, MemberId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// When a node counts as unable to serve.
@@ -20,20 +20,13 @@ pub struct Supervision {
     pub detector: Detector,
 }
 
-impl Supervision {
-    /// Limits other than the defaults.
-    pub fn new(stall: Duration, clock_skew: Duration) -> Supervision {
-        Supervision {
-            stall,
-            clock_skew,
-            detector: Detector::Timeout,
-        }
-    }
-}
-
 impl Default for Supervision {
     fn default() -> Supervision {
-        Supervision::new(Duration::from_secs(6), Duration::from_secs(5))
+        Supervision {
+            stall: Duration::from_secs(6),
+            clock_skew: Duration::from_secs(5),
+            detector: Detector::Timeout,
+        }
     }
 }
 
@@ -145,7 +138,7 @@ pub struct Diagnosis {
     pub undersized: BTreeSet<MemberId>,
     /// In an asynchronous group, the copy of each member that has reported one.
     pub copies: BTreeMap<MemberId, CopyStatus>,
-    /// The other voters, except those of a release without profiles.
+    /// The other voters that have reported a profile.
     pub(crate) other_voters: Vec<Voter>,
     /// When this is out of date, on the shard's clock.
     pub(crate) expires_ns: Option<u64>,
@@ -190,7 +183,7 @@ pub(crate) struct CoreHealthSignals {
 
 #[derive(Default)]
 pub(crate) struct HealthSignals {
-    pub(crate) limits: OnceLock<Supervision>,
+    clock_skew_ms: u64,
     pub(crate) cores: Box<[CoreHealthSignals]>,
     pub(crate) diagnosis: Mutex<Arc<Diagnosis>>,
     pub(crate) profile: Mutex<Option<Arc<Profile>>>,
@@ -201,9 +194,12 @@ pub(crate) struct HealthSignals {
 }
 
 impl HealthSignals {
-    pub(crate) fn new(cores: u16) -> HealthSignals {
+    pub(crate) fn new(config: &Config) -> HealthSignals {
         HealthSignals {
-            cores: (0..cores).map(|_| CoreHealthSignals::default()).collect(),
+            clock_skew_ms: config.supervision.clock_skew.as_millis() as u64,
+            cores: (0..config.cores)
+                .map(|_| CoreHealthSignals::default())
+                .collect(),
             ..HealthSignals::default()
         }
     }
@@ -216,21 +212,12 @@ impl HealthSignals {
             .max()
             .unwrap_or(0)
     }
-
-    pub(crate) fn limits(&self) -> Supervision {
-        self.limits.get().copied().unwrap_or_default()
-    }
 }
 
 impl Handle {
-    /// Replaces the default limits. Only the first call has an effect.
-    pub fn supervise(&self, limits: Supervision) {
-        self.shared.health_signals.limits.get_or_init(|| limits);
-    }
-
     /// How far clocks may differ.
     pub fn clock_skew_ms(&self) -> u64 {
-        self.shared.health_signals.limits().clock_skew.as_millis() as u64
+        self.shared.health_signals.clock_skew_ms
     }
 
     /// Reports that `core` can serve, and what its clock reads. Call it about ten times a second.

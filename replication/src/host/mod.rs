@@ -82,7 +82,7 @@ impl Shard {
             .as_socket()
             .filter(|own| !own.ip().to_canonical().is_loopback());
         if let Some(address) =
-            exposed.filter(|_| self.config.secret.is_none() && self.config.tls.is_none())
+            exposed.filter(|_| self.config.secrets.is_none() && self.config.tls.is_none())
         {
             return Err(Error::Config(format!(
                 "{address} is not a loopback address, so peers need a shared secret or mutual TLS"

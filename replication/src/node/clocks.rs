@@ -75,7 +75,7 @@ impl Node {
             .collect();
         is_outlier(
             &mut voters,
-            self.supervision().clock_skew.as_millis() as u64,
+            self.config.supervision.clock_skew.as_millis() as u64,
         )
     }
 
@@ -83,7 +83,7 @@ impl Node {
     pub(super) fn is_clock_confirmed(&self) -> bool {
         let membership = self.membership();
         let wall_ms = self.platform.wall_ms();
-        let skew = self.supervision().clock_skew;
+        let skew = self.config.supervision.clock_skew;
         let has_answered = |id| {
             id == self.id
                 || self

@@ -29,6 +29,7 @@ use crate::log::Log;
 use crate::log::record::{ClusterId, Membership, StoredSnapshot, Vote};
 use crate::peer::append_lanes::Unclaimed;
 use crate::peer::greeting::Credentials;
+use crate::peer::layers::bandwidth::Budget;
 use crate::peer::shared_append::RecentAppends;
 use crate::platform::Platform;
 use crate::raft::Raft;
@@ -44,6 +45,8 @@ pub(crate) struct Node {
     pub(crate) id: MemberId,
     pub(crate) config: Config,
     pub(crate) credentials: Credentials,
+    /// Enforces [`Config::sync_rate`].
+    pub(crate) sync_budget: Option<Arc<Budget>>,
     pub(crate) platform: Rc<dyn Platform>,
     pub(crate) shared: Arc<Shared>,
     pub(crate) log: Log,

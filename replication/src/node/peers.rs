@@ -189,7 +189,7 @@ impl Peer {
         self.delays.borrow_mut().record(now() - sent);
         let observed = &mut *self.observed.borrow_mut();
         // The longer the round trip, the less it says about the clock.
-        let is_precise = now() - sent <= node.supervision().clock_skew / 2;
+        let is_precise = now() - sent <= node.config.supervision.clock_skew / 2;
         let clock = is_precise
             .then(|| PeerClock::new(condition.wall_ms, sent))
             .or(observed.clock);
@@ -365,7 +365,7 @@ impl Node {
 
     /// The health in this node's status.
     pub(super) fn reported_health(&self, id: MemberId) -> Health {
-        let detector = self.supervision().detector;
+        let detector = self.config.supervision.detector;
         let timeouts = &self.config.timeouts;
         let peers = self.peers.peers.borrow();
         let Some(peer) = peers.get(&id) else {
@@ -409,7 +409,7 @@ impl Node {
     fn needs_silence_report(&self, voter: MemberId) -> bool {
         let is_late =
             |&id: &MemberId| id != voter && self.silence(id) >= self.config.timeouts.suspect / 2;
-        self.supervision().detector == Detector::Quorum
+        self.config.supervision.detector == Detector::Quorum
             && self.is_reachable(voter)
             && self.membership().nodes.keys().any(is_late)
     }

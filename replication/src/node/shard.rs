@@ -11,6 +11,8 @@ use crate::api::handle::{Input, Shared};
 use crate::api::supervision::HealthSignals;
 use crate::lanes::{Job, Lane, Lanes};
 use crate::log::Log;
+use crate::peer::greeting::Credentials;
+use crate::peer::layers::bandwidth::Budget;
 use crate::peer::message::FoundingPriority;
 use crate::peer::{server, tunnel};
 use crate::platform::Platform;
@@ -45,7 +47,7 @@ impl Shard {
             (0..config.cores).map(|_| flume::unbounded()).unzip();
         let fresh_until_ns = config.node.staleness_max().map(|_| 0.into());
         let shared = Arc::new(Shared {
-            health_signals: HealthSignals::new(config.cores),
+            health_signals: HealthSignals::new(&config),
             fresh_until_ns,
             stream: config
                 .node
@@ -110,7 +112,6 @@ impl Shard {
                 Ok(Input::Broadcast(message)) => shared.outgoing.release(&message),
                 Ok(
                     Input::Core(..)
-                    | Input::Barrier { .. }
                     | Input::Define(..)
                     | Input::Tunnel(..)
                     | Input::GroupTunnel(..)
@@ -133,7 +134,11 @@ impl Shard {
             joining: Joining::new(initial_snapshot),
             identity: Identity::new(),
             tunnels: Semaphore::new(tunnel::TUNNELS_MAX),
-            credentials: shared.links.credentials(&config),
+            credentials: Credentials {
+                tls: config.tls.clone(),
+                secrets: config.secrets.clone(),
+            },
+            sync_budget: config.sync_rate.map(|rate| Arc::new(Budget::new(rate))),
             config,
             platform,
             shared,
@@ -239,14 +244,6 @@ impl Node {
                 let node = self.clone();
                 match input {
                     Input::Core(core, request) => self.handle_request(core, request),
-                    Input::Barrier {
-                        core,
-                        term,
-                        barrier,
-                        scope,
-                    } => self.with_proposer(term, |proposer| {
-                        proposer.cutter.reach_scoped_barrier(core, barrier, scope)
-                    }),
                     Input::Define(core, update) => self.queue_update(core, update),
                     Input::Admin(request, done) => {
                         spawn(async move { done(node.admin(request, 0).await) })
@@ -292,8 +289,12 @@ impl Node {
             } => self.with_proposer(term, |proposer| {
                 proposer.cutter.append(core, payload, barrier)
             }),
-            Request::Barrier { term, barrier } => self.with_proposer(term, |proposer| {
-                proposer.cutter.reach_barrier(core, barrier)
+            Request::Barrier {
+                term,
+                barrier,
+                scope,
+            } => self.with_proposer(term, |proposer| {
+                proposer.cutter.reach_barrier(core, barrier, scope)
             }),
             Request::ReadIndex { term, id } => {
                 self.with_proposer(term, |proposer| proposer.request_read(core, id))

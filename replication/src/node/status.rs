@@ -87,7 +87,7 @@ impl Node {
                 .collect(),
             copies: self.copy_statuses(),
             other_voters: self.voters_except(self.id).into_values().collect(),
-            expires_ns: Some((now() + self.supervision().stall.max(self.call_timeout())).0),
+            expires_ns: Some((now() + self.config.supervision.stall.max(self.call_timeout())).0),
         }
     }
 

@@ -119,12 +119,8 @@ pub(super) struct Supervisor {
 }
 
 impl Node {
-    pub(super) fn supervision(&self) -> Supervision {
-        self.shared.health_signals.limits()
-    }
-
     fn busy_limit(&self) -> Duration {
-        (self.supervision().stall / 3).max(self.config.timeouts.election)
+        (self.config.supervision.stall / 3).max(self.config.timeouts.election)
     }
 
     /// Runs at every tick.
@@ -232,7 +228,7 @@ impl Node {
         let watches = self.supervisor.watches.borrow();
         let Supervision {
             stall, clock_skew, ..
-        } = self.supervision();
+        } = self.config.supervision;
         let is_serving = self.serving_term().is_some();
         // If all clocks were stepped together, the next pings show it. Meanwhile a leader's cores
         // ignore the system clock.
@@ -342,7 +338,7 @@ impl Node {
     /// clients better.
     fn serves_reads_while_full(&self) -> bool {
         let watches = self.supervisor.watches.borrow();
-        let stall = self.supervision().stall;
+        let stall = self.config.supervision.stall;
         self.majority_lacks_space()
             && watches.slowest_core().max(watches.replay.stalled) < stall
             && !watches.lag.exceeds(stall)
@@ -380,7 +376,7 @@ impl Node {
             stalled_ms: self.supervisor.watches.borrow().longest_stall().as_millis() as u64,
             can_store: self.can_store(),
             is_recovering: unfit_at
-                .is_some_and(|at| now() - at < self.supervision().stall * RECOVERY_STALLS),
+                .is_some_and(|at| now() - at < self.config.supervision.stall * RECOVERY_STALLS),
             serving_term: self.serving_term(),
             wall_ms: self.platform.wall_ms(),
         }

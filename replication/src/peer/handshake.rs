@@ -50,7 +50,7 @@ pub(crate) async fn dial(
             .require(FeatureLevel::OLDEST, "forwarding a request")
             .map_err(|error| PeerError::Refused(error.to_string()))?;
     }
-    let budget = node.shared.links.sync_budget();
+    let budget = node.sync_budget.clone();
     connection.add_layers(
         budget.filter(|_| purpose == Purpose::Snapshot),
         answer.compresses && !purpose.compresses_itself(),

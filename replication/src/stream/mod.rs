@@ -168,11 +168,11 @@ impl Stream {
         state.publish_cut(self.settings());
     }
 
-    /// Like [`Handle::reach_barrier`](crate::Handle::reach_barrier).
+    /// Like [`Request::Barrier`](crate::Request::Barrier).
     pub fn reach_barrier(&self, core: u16, term: u64, barrier: u64, scope: BarrierScope) {
         let mut state = lock(&self.state);
         if let Some(leading) = state.leading(term) {
-            leading.cutter.reach_scoped_barrier(core, barrier, scope);
+            leading.cutter.reach_barrier(core, barrier, scope);
             state.publish_cut(self.settings());
         }
     }
@@ -338,9 +338,7 @@ impl Stream {
     pub(crate) fn end_term(&self) {
         let mut state = lock(&self.state);
         if let Some(leading) = &mut state.leading {
-            for core in 0..self.core_count() {
-                leading.cutter.reach_barrier(core, u64::MAX);
-            }
+            leading.cutter.release_all();
         }
         state.publish_cut(self.settings());
         state.leading = None;

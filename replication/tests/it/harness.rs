@@ -9,7 +9,7 @@ use std::fs;
 use std::io::Write;
 use std::net::TcpListener;
 use std::path::PathBuf;
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
@@ -147,7 +147,7 @@ impl Nodes {
             config.timeouts.heartbeat = HEARTBEAT;
             config.timeouts.election = ELECTION_TIMEOUT;
             config.timeouts.suspect = ELECTION_TIMEOUT + Duration::from_secs(1);
-            config.secret = Some(b"a secret for this test".to_vec());
+            config.secrets = Some(Arc::new(*b"a secret for this test"));
             config.limits.fragment_bytes = 4096;
             config.limits.cache_bytes = 8192;
             config.limits.segment_bytes = 64 << 10;

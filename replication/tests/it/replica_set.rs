@@ -2,7 +2,8 @@
 
 use crate::harness::Nodes;
 use replication::{
-    AdminError, AdminReply, AdminRequest, Digest, PeerSource, PlainCodec, Request, Role, offline,
+    AdminError, AdminReply, AdminRequest, BarrierScope, Digest, PeerSource, PlainCodec, Request,
+    Role, offline,
 };
 use std::fs;
 use std::io::{Read, Write};
@@ -124,12 +125,31 @@ fn the_parts_of_a_barrier_commit_in_one_batch() {
     nodes.leader();
     let term = nodes.node(0).term.unwrap();
     let handle = nodes.node(0).handle.clone();
+    let scope = BarrierScope {
+        number: 1,
+        core_count: 2,
+        has_all_peers: true,
+    };
     nodes.node(0).append(0, "part 0", 1);
-    handle.send(0, Request::Barrier { term, barrier: 1 });
+    handle.send(
+        0,
+        Request::Barrier {
+            term,
+            barrier: 1,
+            scope,
+        },
+    );
     nodes.node(0).append(1, "alone", 0);
     nodes.wait_until(|nodes| nodes.node(0).committed == [0, 1]);
     nodes.node(0).append(1, "part 1", 1);
-    handle.send(1, Request::Barrier { term, barrier: 1 });
+    handle.send(
+        1,
+        Request::Barrier {
+            term,
+            barrier: 1,
+            scope,
+        },
+    );
     nodes.stop(0);
 
     let mut sizes = Vec::new();
@@ -245,8 +265,8 @@ fn a_minority_stops_leading_until_it_is_recovered_by_force() {
 #[test]
 fn misconfigured_peers_are_refused_by_name() {
     let mut nodes = Nodes::new("refusals", 1, 5);
-    nodes.configs[1].secret = Some(b"another secret of some length".to_vec());
-    nodes.configs[2].secret = None;
+    nodes.configs[1].secrets = Some(Arc::new(*b"another secret of some length"));
+    nodes.configs[2].secrets = None;
     nodes.configs[3].cluster_name = "other".into();
     nodes.start(0, None);
     nodes.leader();

@@ -263,13 +263,13 @@ impl World {
         }
         let read_mode = settings.peers.read_mode;
         settings.peers.listen = "10.0.0.1:7379".into();
-        let secret = rng.one_in(4).then(|| vec![1; 32]);
-        if secret.is_some() {
+        let has_secret = rng.one_in(4);
+        if has_secret {
             settings.keys = Keyring::parse(&format!("1 {:064x}\n", 1)).expect("a numbered key");
         }
         let nodes = (0..total).map(|node| Node {
             config: Config {
-                secret: secret.clone(),
+                secrets: has_secret.then(|| Arc::new([1_u8; 32]) as _),
                 injected_bug: bug,
                 ..node_config(node, founders, total, &mut rng)
             },

@@ -9,7 +9,7 @@ use engine::runtime::core::Core;
 use engine::shared_state::SharedState;
 use netio::sim::{Rng, Sim, SimDisk, SimNet, SimOptions, SimWaker};
 use netio::{Kernel, Options};
-use replication::{Config, Error, Handle, Shard, Supervision};
+use replication::{Config, Error, Handle, Shard};
 use std::os::unix::net::UnixStream;
 use std::pin::Pin;
 use std::rc::Rc;
@@ -111,11 +111,9 @@ impl Process {
             // The platform replaces this socket with a simulated one.
             config.accept_tunnel = Some(Arc::new(|| Ok(UnixStream::pair()?.0)));
         }
+        config.supervision.stall = Duration::from_nanos(SUPERVISION_STALL_NS);
+        config.supervision.clock_skew = SUPERVISION_SKEW;
         let (handle, shard) = Shard::new(config).expect("a valid configuration");
-        handle.supervise(Supervision::new(
-            Duration::from_nanos(SUPERVISION_STALL_NS),
-            SUPERVISION_SKEW,
-        ));
         shared.replica_set.attach(handle.clone(), None);
 
         let kernel = || {

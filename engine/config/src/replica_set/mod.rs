@@ -15,9 +15,7 @@ use crate::gateway_socket::GatewayPort;
 use crate::replica_set::group_name::{DEFAULT_NAME, check_name};
 use crate::replica_set::topology::{Address, CORES_KEY, PORT_KEY};
 use options::OPTIONS;
-use replication::{
-    Detector, Discovery, NodeInfo, PeerSecrets, PeerSource, Supervision, Timeouts, socket_path,
-};
+use replication::{Detector, Discovery, NodeInfo, PeerSource, Supervision, Timeouts, socket_path};
 use secrets::SecretFiles;
 pub use settings::{CatchUpBytes, DetectorKind, PeerSettings, ReadMode, ReplicationMode};
 use std::collections::BTreeMap;
@@ -103,6 +101,17 @@ impl ReplicaSetConfig {
             suspect: settings.peers.suspect_timeout,
             dead: settings.peers.dead_timeout,
         };
+        raft.supervision = Supervision {
+            stall: settings.peers.stall_timeout,
+            clock_skew: settings.peers.clock_skew_max,
+            detector: match settings.peers.detector {
+                DetectorKind::Timeout => Detector::Timeout,
+                DetectorKind::PhiAccrual => {
+                    Detector::PhiAccrual(settings.peers.phi_threshold.into())
+                }
+                DetectorKind::Quorum => Detector::Quorum,
+            },
+        };
         raft.limits.catch_up_bytes = settings.peers.catch_up_bytes.or_default();
         raft.limits.segment_bytes = raft.limits.segment_bytes.min(settings.log_segment_bytes);
         if let Some(gateway) = settings.door.clone() {
@@ -111,8 +120,9 @@ impl ReplicaSetConfig {
         if (1..SYNC_RATE_MIN).contains(&settings.peers.sync_bytes_per_s) {
             return Err(invalid("peer-sync-rate", "expected at least 1mb, or 0"));
         }
+        raft.sync_rate = NonZeroU64::new(settings.peers.sync_bytes_per_s);
         load_credentials(settings, &mut raft)?;
-        if !listen.ip().is_loopback() && raft.secret.is_none() && raft.tls.is_none() {
+        if !listen.ip().is_loopback() && raft.secrets.is_none() && raft.tls.is_none() {
             return Err(conflict(
                 "peers on a non-loopback address must authenticate: set --peer-secret-file or \
                  --peer-tls-cert-file",
@@ -137,31 +147,6 @@ impl Settings {
     /// Whether the leader confirms reads with a majority instead of its lease.
     pub fn uses_read_index(&self) -> bool {
         self.peers.read_mode == ReadMode::ReadIndex
-    }
-
-    pub fn supervision(&self) -> Supervision {
-        let mut supervision = Supervision::new(self.peers.stall_timeout, self.peers.clock_skew_max);
-        supervision.detector = match self.peers.detector {
-            DetectorKind::Timeout => Detector::Timeout,
-            DetectorKind::PhiAccrual => Detector::PhiAccrual(self.peers.phi_threshold.into()),
-            DetectorKind::Quorum => Detector::Quorum,
-        };
-        supervision
-    }
-
-    /// `peer-sync-rate`, in bytes per second.
-    pub fn sync_rate(&self) -> Option<NonZeroU64> {
-        NonZeroU64::new(self.peers.sync_bytes_per_s)
-    }
-
-    /// The secrets as their files change. `secret` is the one that [`ReplicaSetConfig`] has read.
-    ///
-    /// # Errors
-    /// If the secondary file exists and is invalid.
-    pub fn peer_secrets(&self, secret: &[u8]) -> Result<Arc<dyn PeerSecrets>, ConfigError> {
-        let primary = self.peers.secret_file.clone().unwrap_or_default();
-        let secondary = self.peers.secondary_secret_file.clone();
-        Ok(Arc::new(SecretFiles::open(primary, secret, secondary)?))
     }
 
     /// Whether this node asks an existing cluster for a place in a named group.
@@ -190,7 +175,7 @@ pub(super) fn warnings(settings: &Settings) -> Vec<String> {
         return Vec::new();
     };
     let mut warnings = Vec::new();
-    if raft.secret.is_none()
+    if raft.secrets.is_none()
         && raft.tls.is_none()
         && (settings.password.is_some() || settings.users.is_some())
     {
@@ -364,7 +349,8 @@ fn load_credentials(
 ) -> Result<(), ConfigError> {
     let peers = &settings.peers;
     if let Some(path) = &peers.secret_file {
-        raft.secret = Some(crate::password_file::read(path)?.bytes().to_vec());
+        let files = SecretFiles::open(path.clone(), peers.secondary_secret_file.clone())?;
+        raft.secrets = Some(Arc::new(files));
     } else if peers.secondary_secret_file.is_some() {
         return Err(conflict(
             "--peer-secondary-secret-file requires --peer-secret-file",

@@ -4,11 +4,13 @@ use super::invalid;
 use crate::ConfigError;
 use crate::password_file;
 use crate::settings::Secret;
-use replication::{PeerSecrets, SECRET_BYTES_MIN};
+use replication::PeerSecrets;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 use std::time::SystemTime;
+
+const SECRET_BYTES_MIN: usize = 16;
 
 /// Differs after a file was written or replaced.
 type Version = (u64, u64, Option<SystemTime>);
@@ -57,32 +59,26 @@ struct Files {
 pub(super) struct SecretFiles(Mutex<Files>);
 
 impl SecretFiles {
-    /// `secret` was read from `primary`. The secondary file need not exist.
+    /// The secondary file need not exist.
     pub(super) fn open(
         primary: PathBuf,
-        secret: &[u8],
         secondary: Option<PathBuf>,
     ) -> Result<SecretFiles, ConfigError> {
-        let open_secondary = |path: PathBuf| {
-            let option = "peer-secondary-secret-file";
+        let open = |option, path: PathBuf, is_required: bool| {
+            // In this order, a write between the two calls is read again.
             let version = version_of(&path);
-            let secret = path.exists().then(|| read(option, &path)).transpose()?;
+            let secret = (is_required || path.exists()).then(|| read(option, &path));
             Ok::<_, ConfigError>(SecretFile {
                 option,
                 path,
                 version,
-                secret,
+                secret: secret.transpose()?,
             })
         };
+        let secondary = secondary.map(|path| open("peer-secondary-secret-file", path, false));
         Ok(SecretFiles(Mutex::new(Files {
-            primary: SecretFile {
-                option: "peer-secret-file",
-                path: primary,
-                // The file may have changed since it was read.
-                version: None,
-                secret: Some(Secret::new(secret)),
-            },
-            secondary: secondary.map(open_secondary).transpose()?,
+            primary: open("peer-secret-file", primary, true)?,
+            secondary: secondary.transpose()?,
         })))
     }
 }

@@ -375,7 +375,14 @@ impl ReplicatedLog {
                 Some(streamed) => streamed
                     .stream
                     .reach_barrier(self.core, term, barrier, scope),
-                None => self.handle.reach_barrier(self.core, term, barrier, scope),
+                None => self.handle.send(
+                    self.core,
+                    Request::Barrier {
+                        term,
+                        barrier,
+                        scope,
+                    },
+                ),
             }
         }
     }

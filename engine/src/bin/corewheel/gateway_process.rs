@@ -137,9 +137,10 @@ impl GatewayProcess {
             ReplicaSetConfig::from_settings(settings).map_err(std::io::Error::other)?
         {
             plan.is_replica_set = true;
-            if let Some(secret) = replica_set.raft.secret {
+            if let Some(secrets) = replica_set.raft.secrets {
+                let primary = &secrets.current()[0];
                 let derived = hmac::sign(
-                    &hmac::Key::new(hmac::HMAC_SHA256, &secret),
+                    &hmac::Key::new(hmac::HMAC_SHA256, primary),
                     b"corewheel gateway tokens",
                 );
                 plan.token_secret = Some(derived.as_ref().to_vec());

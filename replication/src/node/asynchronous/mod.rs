@@ -55,7 +55,7 @@ impl Node {
     pub(crate) fn stream_sender(&self) -> Sender {
         Sender {
             stream: self.stream().clone(),
-            sync_budget: self.shared.links.sync_budget(),
+            sync_budget: self.sync_budget.clone(),
             piece_timeout: self.bulk_timeout() * crate::peer::snapshot::STEP_TIMEOUTS,
         }
     }
