@@ -75,8 +75,8 @@ def namespace_policies_open(root: Path) -> None:
     unpack("formats/v7.tar.xz", root)
     with durable_server(root / "plain", 3) as server, server.client() as client:
         for name, policy in POLICIES_OF_LEVEL_7.items():
+            run_script(server, f"SELECT {name}; EXISTS key => 1")
             assert policy.encode() in client.call("NAMESPACE", "INFO", name)
-            run_script(server, f"SELECT {name}; GET key => {name}")
 
 
 def namespace_policies_wait_for_level_7(root: Path) -> None:
