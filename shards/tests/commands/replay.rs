@@ -12,6 +12,7 @@ use shards::wal::{
 use shards::{
     Db, Eviction, KeySeed, Lfu, NodeLimits, PackLimits, PartitionId, Shard, ShardConfig, Slot,
 };
+use store::FeatureLevel;
 use wire::{Args, Proto, Reply, Span};
 
 const START: u64 = 2_000_000_000_000;
@@ -27,18 +28,8 @@ fn shard(seed: u64) -> Shard {
 
 #[test]
 fn rewrites_are_recorded_only_when_enabled() {
-    let mut logged = Logged {
-        shard: shard(1),
-        payload: Vec::new(),
-        count: 0,
-        now: START,
-    };
-    let send = |logged: &mut Logged| {
-        logged.send(
-            Db(0),
-            &["XADD", "s", "*", "f", "v"].map(|argument| argument.as_bytes().to_vec()),
-        )
-    };
+    let mut logged = Logged::new(shard(1));
+    let send = |logged: &mut Logged| logged.run("XADD s * f v");
     send(&mut logged);
     assert!(
         logged.shard.propagation().is_some(),
@@ -55,15 +46,56 @@ fn rewrites_are_recorded_only_when_enabled() {
     assert!(logged.shard.propagation().is_some());
 }
 
+/// A member replays its log before it knows its feature level.
+#[test]
+fn a_restored_stream_keeps_its_producers_at_any_level() {
+    let add = "XADD s IDMP shop order * f v";
+    let mut source = Logged::new(shard(1));
+    let id = source.run(add);
+    let dump = source.run("DUMP s");
+    let start = dump.iter().position(|&byte| byte == b'\n').unwrap() + 1;
+    let payload = &dump[start..dump.len() - 2];
+    let mut logged = Logged::new(shard(2));
+    let restore = [&b"RESTORE"[..], b"s", b"0", payload];
+    logged.send(Db(0), &restore.map(<[u8]>::to_vec));
+
+    let mut member = Logged::new(shard(3));
+    member.shard.stores().level().set(FeatureLevel(0));
+    for (_, entry) in logged.entries() {
+        member.shard.replay(&entry, &|_| true).unwrap();
+    }
+    member.shard.stores().level().set(FeatureLevel::OLDEST);
+    member.now += 1;
+    assert_eq!(member.run(add), id);
+}
+
 /// A minimal model of a worker that runs commands and writes them to its WAL.
 struct Logged {
     shard: Shard,
     payload: Vec<u8>,
     count: u32,
     now: u64,
+    /// The reply to the last command that ran.
+    reply: Vec<u8>,
 }
 
 impl Logged {
+    fn new(shard: Shard) -> Logged {
+        Logged {
+            shard,
+            payload: Vec::new(),
+            count: 0,
+            now: START,
+            reply: Vec::new(),
+        }
+    }
+
+    fn run(&mut self, line: &str) -> Vec<u8> {
+        let request: Vec<Vec<u8>> = line.split(' ').map(Vec::from).collect();
+        self.send(Db(0), &request);
+        std::mem::take(&mut self.reply)
+    }
+
     fn entries(&self) -> impl Iterator<Item = (Lsn, Entry<'_>)> {
         let header = FrameHeader {
             at: 0,
@@ -104,7 +136,7 @@ impl Logged {
     fn send(&mut self, db: Db, request: &[Vec<u8>]) {
         let mut bytes = Vec::new();
         let mut spans = Vec::new();
-        let mut out = Vec::new();
+        self.reply.clear();
         for argument in request {
             spans.push(Span {
                 start: bytes.len() as u32,
@@ -140,7 +172,7 @@ impl Logged {
                 key,
                 db,
                 now: self.now,
-                reply: Reply::new(&mut out, Proto::Resp2),
+                reply: Reply::new(&mut self.reply, Proto::Resp2),
             },
         );
         if self.shard.changes() != before {
@@ -150,7 +182,7 @@ impl Logged {
                 command.full_name
             );
             assert_ne!(
-                out[0], b'-',
+                self.reply[0], b'-',
                 "{} failed after changing data",
                 command.full_name
             );
@@ -398,12 +430,7 @@ proptest! {
         budget in prop::option::weighted(0.4, 40_000..200_000usize),
         bound in 0..257u16
     ) {
-        let mut logged = Logged {
-            shard: shard(1),
-            payload: Vec::new(),
-            count: 0,
-            now: START,
-        };
+        let mut logged = Logged::new(shard(1));
         logged.shard.note_victims(true);
         // Node boundaries are not logged, so replay must not depend on them.
         logged.shard.set_pack_limits(PackLimits {
@@ -492,10 +519,9 @@ fn invalid_entries_fail_without_side_effects() {
             &mut payload,
         );
         let logged = Logged {
-            shard: self::shard(9),
             payload,
             count: 1,
-            now: START,
+            ..Logged::new(self::shard(9))
         };
         let (_, entry) = logged.entries().next().unwrap();
         let error = shard.replay(&entry, &|_| true).unwrap_err();

@@ -1,8 +1,7 @@
 //! Transfers versioned stores in a hot restart without a data directory, since `PSYNC` carries only
 //! the keyspace.
 //!
-//! They follow the system records in the same pipe, as snapshot items. A release without stores
-//! ignores them.
+//! They follow the system records in the same pipe, as snapshot items.
 
 use super::{POLL_INTERVAL, lock};
 use crate::exec::context::WorkerContext;
