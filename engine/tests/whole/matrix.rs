@@ -155,7 +155,11 @@ fn commands_denied_by_dryrun_are_rejected() {
                 continue;
             }
             let reply = world.ask(&mut client, &line);
-            std::assert_matches!(&reply, Value::Error(why) if why.contains("NOPERM "), "{user}: {line}: {reply}");
+            std::assert_matches!(
+                &reply,
+                Value::Error(why) if why.contains("NOPERM "),
+                "{user}: {line}: {reply}"
+            );
         }
     }
 }

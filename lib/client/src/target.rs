@@ -50,7 +50,8 @@ pub struct TargetOptions {
     user: Option<String>,
     /// Password; visible in the process list, so prefer --password-file, --askpass or
     /// COREWHEEL_PASSWORD
-    #[arg(long, short = 'a', visible_alias = "password", value_name = "PASSWORD", help_heading = SERVER)]
+    #[arg(long, short = 'a', visible_alias = "password")]
+    #[arg(value_name = "PASSWORD", help_heading = SERVER)]
     pass: Option<String>,
     /// File whose first line is the password
     #[arg(long, value_name = "FILE", conflicts_with = "pass", help_heading = SERVER)]

@@ -185,8 +185,12 @@ mod tests {
             (b":1\n", Fault::Terminator),
             (&[b'+'; LIMITS.line_bytes_max + 2], Fault::LineTooLong),
         ] {
-            std::assert_matches!(parse(bytes), Err(Stop::Invalid(fault, _)) if fault == expected, "{}",
-                bytes.escape_ascii());
+            std::assert_matches!(
+                parse(bytes),
+                Err(Stop::Invalid(fault, _)) if fault == expected,
+                "{}",
+                bytes.escape_ascii()
+            );
         }
     }
 

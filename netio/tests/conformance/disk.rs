@@ -415,15 +415,21 @@ fn full_disk_rejects_allocation_until_space_is_freed() {
             path: PathBuf::from("/"),
         })
         .unwrap();
-    std::assert_matches!(space, FileDone::Space(space) if space.free_bytes == 0, "an open file keeps its space: {space:?}");
+    std::assert_matches!(
+        space,
+        FileDone::Space(space) if space.free_bytes == 0,
+        "an open file keeps its space"
+    );
     let mut machine = machine.crash(SimDisk::kill);
     let space = machine
         .execute(FileRequest::Space {
             path: PathBuf::from("/"),
         })
         .unwrap();
-    std::assert_matches!(space,
-            FileDone::Space(space) if (space.free_bytes, space.total_bytes) == (54 * 512, 64 * 512));
+    std::assert_matches!(
+        space,
+        FileDone::Space(space) if (space.free_bytes, space.total_bytes) == (54 * 512, 64 * 512)
+    );
 }
 
 #[test]

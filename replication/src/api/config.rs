@@ -15,7 +15,7 @@ const NODE_INFO_BYTES_MAX: usize = 4096;
 
 /// Shared secrets, requested for each connection so that they can change without a restart.
 pub trait PeerSecrets: Send + Sync {
-    /// The secrets that this node accepts: at least one. It tries them in this order when it connects.
+    /// The secrets that this node accepts: at least one. It tries them in order when it connects.
     fn current(&self) -> Vec<Vec<u8>>;
 }
 

@@ -217,7 +217,7 @@ mod tests {
     }
 
     /// Fills database 1 to its quota, reads its ten oldest keys three times, and then adds new keys
-    /// that nobody reads. Returns how many of the ten are left.
+    /// that are not read. Returns how many of the ten are left.
     fn popular_keys_kept(of_shard: Eviction, of_db: Eviction, new_keys: u64) -> usize {
         let mut shard = shard(Bound {
             keys_max: Some(200),

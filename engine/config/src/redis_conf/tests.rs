@@ -479,7 +479,7 @@ fn the_format_comes_from_the_flag_or_the_extension() {
 }
 
 #[test]
-fn an_asynchronous_group_limits_its_lag_by_maxmemory_unless_told_otherwise() {
+fn an_asynchronous_group_limits_its_lag_by_maxmemory_by_default() {
     let sandbox = Sandbox::new("lag");
     let lag_mib = |flags: &str| {
         let member = "--dir $DIR --port 7000 --peer-listen 127.0.0.1:7379 --replication async";

@@ -48,7 +48,7 @@ pub(super) struct Replayer {
     applied: u64,
     bytes: u64,
     error: Option<DecodeError>,
-    /// Tells an entry that failed from one that could not be decoded.
+    /// Distinguishes an entry that failed from one that could not be decoded.
     error_kind: DamageKind,
     /// Present if entries may legitimately fail on replay. Otherwise a failure stops recovery.
     lenient: Option<StreamReplay>,

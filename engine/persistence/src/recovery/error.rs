@@ -221,7 +221,7 @@ mod tests {
     use shards::wal::Generation;
 
     #[test]
-    fn the_kind_decides_the_fallback_whatever_the_description_says() {
+    fn the_kind_decides_the_fallback_for_any_description() {
         let damaged = |why: &str| RecoveryError::damaged(Path::new("/data"), "f".into(), 0, why);
         for kind in [DamageKind::ColdData, DamageKind::UnloggedData] {
             assert!(!damaged("bad").with_kind(kind).allows_fallback());
