@@ -51,6 +51,11 @@ pub(super) fn read(path: &Path) -> Result<String, ConfigError> {
             format!("the file is larger than {FILE_BYTES_MAX} bytes"),
         ));
     }
+    if bytes.contains(&0) {
+        let why =
+            "the file has NUL bytes, as UTF-16 without a byte-order mark does; save it as UTF-8";
+        return Err(ConfigError::read(path, why));
+    }
     let is_invalid =
         |line: &[u8]| !line.trim_ascii_start().starts_with(b"#") && str::from_utf8(line).is_err();
     match bytes.split(|byte| *byte == b'\n').position(is_invalid) {

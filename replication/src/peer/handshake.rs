@@ -40,8 +40,9 @@ pub(crate) async fn dial(
     let cluster = answer.evidence.cluster;
     // A refusal may come with the evidence that explains it.
     node.weigh(answer.evidence);
+    // This comes first, because an earlier release's own refusal advises a node-by-node upgrade.
+    check_levels(node, answer.levels, address).map_err(PeerError::Refused)?;
     let welcome = answer.message.map_err(PeerError::Refused)?;
-    check_levels(node, answer.levels, &welcome.info.peer_address).map_err(PeerError::Refused)?;
     // A tunnel goes to a leader, which has replayed its record. This node's gateway and SQL process
     // would use features that the leader's level lacks.
     if purpose == Purpose::Tunnel {

@@ -254,6 +254,7 @@ pub struct ServerOptions {
     #[arg(
         long,
         value_enum,
+        ignore_case = true,
         value_name = "FORMAT",
         env = "COREWHEEL_CONFIG_FORMAT"
     )]

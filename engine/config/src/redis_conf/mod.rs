@@ -32,6 +32,11 @@ impl Directive {
         if line.trim_start().starts_with('#') {
             return Ok(None);
         }
+        // XML and YAML would otherwise get errors that do not name the cause.
+        let first = line.split_whitespace().next().unwrap_or_default();
+        if first.starts_with('<') || first.ends_with(':') {
+            return Err(NOT_A_DIRECTIVE.to_owned());
+        }
         let words = split_words(line.as_bytes()).ok_or("unbalanced quotes")?;
         let words = words
             .into_iter()

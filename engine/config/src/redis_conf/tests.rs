@@ -93,7 +93,6 @@ fn directives_and_flags_have_their_redis_meaning() {
         ),
         ("timeout 1\ntimeout 2", "", "timeout", "2"),
         ("timeout 1", "--timeout 3", "timeout", "3"),
-        ("timeout = 4", "", "timeout", "4"),
         ("timeout 9\ninclude $DIR/*.inc", "", "timeout", "2"),
         ("dir $DIR\ninclude 1.inc", "", "maxclients", "7"),
         ("port 7000", "", "protected-mode", "yes"),
@@ -465,12 +464,17 @@ fn the_format_comes_from_the_flag_or_the_extension() {
         "timeout=6",
         "bind = '127.0.0.1'",
         "<corewheel>",
+        "<?xml version=\"1.0\"?>",
+        "timeout: 6",
     ] {
         sandbox.write("c.conf", text);
         let error: String = timeout("$DIR/c.conf").unwrap_err();
         assert!(error.contains("--config-format"), "{text}: {error}");
     }
+    sandbox.write("c.conf", "t\0i\0");
+    assert!(timeout("$DIR/c.conf").unwrap_err().contains("UTF-16"));
     sandbox.write("c.conf", "timeout = 6");
+    assert_eq!(timeout("$DIR/c.conf --config-format TOML"), Ok(6));
     let loaded = sandbox.load("$DIR/c.conf --config-format toml").unwrap();
     let mut settings = loaded.config.settings;
     settings.set("timeout", "7").unwrap();

@@ -511,6 +511,13 @@ pub static SETTINGS: &[Setting] = &[
         Bytes(LOG_SEGMENT_BYTES_MIN, LOG_SEGMENT_BYTES_MAX)
     )
     .summary("WAL segment size."),
+    Setting {
+        name: "logfile",
+        summary: "Append the log to this file instead of standard error.",
+        kind: Text("a path"),
+        get: |s| s.logfile.clone(),
+        set: None,
+    },
     field!(
         "login-failures-max",
         login_limits.failures_max,
@@ -523,13 +530,6 @@ pub static SETTINGS: &[Setting] = &[
         Count(1, 86_400, "seconds")
     )
     .summary("Duration of a login lockout."),
-    Setting {
-        name: "logfile",
-        summary: "Append the log to this file instead of standard error.",
-        kind: Text("a path"),
-        get: |s| s.logfile.clone(),
-        set: None,
-    },
     Setting {
         name: "loglevel",
         summary: "Redis alias for log-levels: verbose and notice are info, warning is warn, \

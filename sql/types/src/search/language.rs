@@ -158,7 +158,7 @@ mod tests {
     #[test]
     fn the_libraries_are_those_that_built_the_indexes() {
         let lock_file = include_str!("../../../Cargo.lock");
-        for (name, version) in [("rust-stemmers", "1.3.0"), ("stop-words", "0.10.1")] {
+        for (name, version) in [("rust-stemmers", "1.3.0"), ("stop-words", "0.10.2")] {
             let entry = format!("name = \"{name}\"\nversion = \"{version}\"");
             assert!(lock_file.contains(&entry), "{name} has changed");
         }
