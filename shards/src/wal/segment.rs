@@ -436,8 +436,8 @@ mod tests {
         for (at, value, why) in [
             (
                 8,
-                7,
-                "unsupported format version 7 (supported: 1 to 6); use a newer release",
+                8,
+                "unsupported format version 8 (supported: 1 to 7); use a newer release",
             ),
             (10, 9, "unknown file type"),
             (18, 0, "invalid partition range"),
