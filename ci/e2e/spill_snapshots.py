@@ -107,7 +107,7 @@ class Case(unittest.TestCase):
     def check_restore(self, store: object) -> None:
         self.dir = self.root / "restored"
         tool("restore", "--from", store, "--dir", self.dir)
-        self.assertEqual(version(self.dir / "node"), 6)
+        self.assertEqual(version(self.dir / "node"), 7)
         self.start(*DISK)
         self.assertGreater(self.count("spill_entries"), KEYS // 2)
         self.assertEqual(wrong_keys(self.client), set())
