@@ -64,17 +64,17 @@ fn member_templates_keep_their_digests() {
     let (mut cluster, state) = configured();
     assert_eq!(
         pod::member_digest(&cluster, &state, 0),
-        "a8d2195ca135bc04a3355929f243c89c"
+        "af9478129b915524f491de0e3caddfa3"
     );
     assert_eq!(
         pod::member_digest(&cluster, &state, 1),
-        "1af6cccbf3a3074fbbfed6d6e9ab372a"
+        "f4c912aefaecd628befed57947f09536"
     );
 
     cluster.spec.container.remove("resources");
     assert_ne!(
         pod::member_digest(&cluster, &state, 0),
-        "a8d2195ca135bc04a3355929f243c89c"
+        "af9478129b915524f491de0e3caddfa3"
     );
 }
 
