@@ -146,7 +146,7 @@ class Forks(unittest.TestCase):
         [first] = group.nodes
         (self.root / "member").rename(first.dir)
         self.enterContext(group)
-        records = json.loads(group.call("SM.HISTORY", "snapshot1"))["records"]
+        history = json.loads(group.call("SM.HISTORY", "snapshot1"))
         group.call("SINK", "CREATE", "sink", "unread")
         cursor = group.call("SINK", "READ", "sink", "")[0]
 
@@ -158,7 +158,9 @@ class Forks(unittest.TestCase):
         self.assertIn("job IDs repeat", tool(*recover, "--keep-counters", status=1))
         self.assertIn("continue above any issued before", tool(*recover, "--confirm", first.status()["id"]))
         wait_for("the new replica set", lambda: len(first.status()["members"]) == 1)
-        self.assertEqual(json.loads(group.call("SM.HISTORY", "snapshot1"))["records"], records)
+        recovered = json.loads(group.call("SM.HISTORY", "snapshot1"))
+        self.assertGreater(recovered.pop("next_offset"), history.pop("next_offset"))
+        self.assertEqual(recovered, history)
 
         second.start()
         group.wait_healthy()

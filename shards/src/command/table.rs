@@ -884,9 +884,7 @@ mod tests {
     #[test]
     fn the_categories_of_modules_have_exactly_their_commands() {
         use crate::command::Category;
-        // A container has no category of its own, because only its subcommands run.
-        let runs = |command: &&&Command| !matches!(command.handler, Handler::Container);
-        for command in COMMANDS_BY_NUMBER.iter().filter(runs) {
+        for command in COMMANDS_BY_NUMBER {
             for (category, prefix) in [(Category::Json, "json."), (Category::Bloom, "bf.")] {
                 let name = command.full_name;
                 let is_member = command.categories_all().has(category);

@@ -94,7 +94,9 @@ const COMMANDS: &[Row] = &[
         "key [path]",
         "Empties the JSON arrays and objects at a path, and sets numbers to zero.",
     ),
-    Row::container("json.debug", "8.0.0", DEBUG).docs("", "Inspects JSON documents."),
+    Row::container("json.debug", "8.0.0", DEBUG)
+        .container_categories(&[Category::Json])
+        .docs("", "Inspects JSON documents."),
     delete("json.del").docs(
         "key [path]",
         "Deletes the JSON values at a path, or the whole document.",

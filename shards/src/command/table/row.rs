@@ -158,6 +158,12 @@ impl Row {
         Row { categories, ..self }
     }
 
+    /// Puts a container itself in categories. Otherwise only its subcommands are in any.
+    pub(super) const fn container_categories(mut self, categories: &[Category]) -> Row {
+        self.command = self.command.categories(categories);
+        self
+    }
+
     pub(super) const fn subcommands(self, subcommands: &'static [Row]) -> Row {
         Row {
             subcommands,
