@@ -55,14 +55,17 @@ impl Node {
             .requests
             .try_acquire()
             .map_err(|_| AdminError::Busy)?;
+        self.await_election().await;
+        // A node that has just won serves only once its cores have applied the log.
         timeout(
-            self.config.timeouts.election,
-            self.changed.wait_until(|| self.leader().is_some()),
+            self.bulk_timeout(),
+            self.changed
+                .wait_until(|| self.leader().is_some() || self.active_term().is_none()),
         )
         .await;
         let reply = match self.begin().await? {
             Some((leader, running)) => Box::pin(leader.execute(request, hops, running)).await,
-            None => self.forward(request, hops).await,
+            None => self.forward(self.leader(), request, hops).await,
         };
         self.publish_status();
         reply
@@ -78,16 +81,12 @@ impl Node {
             .requests
             .try_acquire()
             .map_err(|_| AdminError::Busy)?;
-        timeout(
-            self.config.timeouts.election,
-            self.changed
-                .wait_until(|| self.leader().is_some() || self.active_term().is_some()),
-        )
-        .await;
+        self.await_election().await;
         let member = match (&request, self.active_term()) {
             (_, None) => {
                 return self
                     .ask_leader(
+                        self.leader(),
                         Call::Intervene {
                             request: Box::new(request),
                             hops: hops.saturating_add(1),
@@ -117,6 +116,16 @@ impl Node {
         member.map(AdminReply::Done)
     }
 
+    /// Gives an election that may be in progress the time to end.
+    async fn await_election(&self) {
+        timeout(
+            self.config.timeouts.election,
+            self.changed
+                .wait_until(|| self.leader().is_some() || self.active_term().is_some()),
+        )
+        .await;
+    }
+
     /// Waits for the operation in progress. Returns `None` if this node does not lead.
     async fn begin(self: &Rc<Self>) -> Outcome<Option<(Leader<'_>, MutexGuard<'_, ()>)>> {
         let running = timeout(self.bulk_timeout(), self.admin.running.lock())
@@ -127,13 +136,19 @@ impl Node {
             .map(|term| (Leader { node: self, term }, running)))
     }
 
-    async fn forward(&self, request: AdminRequest, hops: u8) -> Outcome<AdminReply> {
+    async fn forward(
+        &self,
+        leader: Option<MemberId>,
+        request: AdminRequest,
+        hops: u8,
+    ) -> Outcome<AdminReply> {
         let extra_time = if request == AdminRequest::Verify {
             DIGEST_TIMEOUT
         } else {
             Duration::ZERO
         };
         self.ask_leader(
+            leader,
             Call::Admin {
                 request,
                 hops: hops.saturating_add(1),
@@ -144,9 +159,14 @@ impl Node {
         .await
     }
 
-    async fn ask_leader(&self, call: Call, hops: u8, extra_time: Duration) -> Outcome<AdminReply> {
-        let leader = self
-            .leader()
+    async fn ask_leader(
+        &self,
+        leader: Option<MemberId>,
+        call: Call,
+        hops: u8,
+        extra_time: Duration,
+    ) -> Outcome<AdminReply> {
+        let leader = leader
             .filter(|_| hops < HOPS_MAX)
             .ok_or(AdminError::NoLeader)?;
         let (mut connection, _) = dial_member(self, leader, Purpose::Calls)
@@ -230,8 +250,9 @@ impl Leader<'_> {
             AdminRequest::Promote(name) => self.promote(self.node.find(name)?).await,
             AdminRequest::Remove(name) if self.node.find(name)? == self.node.id => {
                 self.voters_without(self.node.id)?;
-                self.transfer(None).await?;
-                return self.node.forward(request, hops).await;
+                // This node may know its successor only from a ping, and not follow it yet.
+                let successor = self.transfer(None).await?;
+                return self.node.forward(Some(successor), request, hops).await;
             }
             AdminRequest::Remove(name) => self.remove(self.node.find(name)?).await,
             AdminRequest::TransferLeader(name) => {
