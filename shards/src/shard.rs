@@ -167,16 +167,10 @@ pub struct Shard {
     pack_limits: PackLimits,
     /// See [`Shard::set_idmp_window`].
     idmp_window: IdmpWindow,
-    /// See [`Shard::set_no_touch`].
-    no_touch: bool,
     /// See [`Shard::note_expired_field_names`].
     expired_field_names: Option<Vec<ExpiredField>>,
     /// The rules for the JSON command that is running.
     pub(crate) json_rules: Rules,
-    /// Whether the shard or a database has a policy in which only writes count as use.
-    has_lrm_policy: bool,
-    /// `no_touch` or `has_lrm_policy`, so that a read usually tests only this.
-    may_ignore_reads: bool,
     pub(crate) long_reply: long_reply::Mode,
     /// See [`Shard::set_passive`].
     is_passive: bool,
@@ -252,11 +246,8 @@ impl Shard {
         Shard {
             pack_limits: PackLimits::default(),
             idmp_window: IdmpWindow::default(),
-            no_touch: false,
             expired_field_names: None,
             json_rules: Rules::Redis,
-            has_lrm_policy: false,
-            may_ignore_reads: false,
             long_reply: long_reply::Mode::default(),
             is_passive: false,
             refuses_services: false,

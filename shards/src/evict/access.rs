@@ -70,6 +70,12 @@ pub(crate) enum Tracking {
 pub(crate) struct AccessTracker {
     tracking: Tracking,
     lfu: Lfu,
+    /// Whether the running command leaves access data unchanged.
+    no_touch: bool,
+    /// Whether the shard or a database has a policy in which only writes count as use.
+    has_lrm_policy: bool,
+    /// `no_touch` or `has_lrm_policy`, so that a read usually tests only this.
+    may_ignore_reads: bool,
     /// Empty unless the tracking is adaptive.
     history: History,
     /// The stamp of the time `stamp_ms`.
@@ -171,6 +177,27 @@ impl AccessTracker {
             heap.note_directory(self.history.bytes(), 0);
             self.history = History::default();
         }
+    }
+
+    pub(crate) fn set_has_lrm_policy(&mut self, has_lrm_policy: bool) {
+        self.has_lrm_policy = has_lrm_policy;
+        self.may_ignore_reads = self.no_touch || has_lrm_policy;
+    }
+
+    pub(crate) fn set_no_touch(&mut self, no_touch: bool) {
+        self.no_touch = no_touch;
+        self.may_ignore_reads = no_touch || self.has_lrm_policy;
+    }
+
+    #[inline(always)]
+    pub(crate) fn no_touch(&self) -> bool {
+        self.no_touch
+    }
+
+    /// If not, every read counts as a use.
+    #[inline(always)]
+    pub(crate) fn may_ignore_reads(&self) -> bool {
+        self.may_ignore_reads
     }
 
     /// Its memory, which is charged to the heap.

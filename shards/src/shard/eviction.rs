@@ -32,8 +32,8 @@ impl Shard {
     pub(super) fn track_access_for_policies(&mut self, lfu: Lfu) {
         let tracking = self.evictor.policies().tracking();
         self.access.set_tracking(&mut self.heap, tracking, lfu);
-        self.has_lrm_policy = self.evictor.policies().any_ignores_reads();
-        self.set_no_touch(self.no_touch);
+        self.access
+            .set_has_lrm_policy(self.evictor.policies().any_ignores_reads());
     }
 
     /// The current policy.

@@ -144,7 +144,7 @@ impl Shard {
             Expiry::At(deadline) => Some(deadline.clamped()),
         };
         let access = match old.map(Record::access) {
-            Some(access) if self.no_touch => access,
+            Some(access) if self.access.no_touch() => access,
             Some(access) => self.access.used(access, now, &mut self.rng),
             None => self.note_new_key(db, key, located, now),
         };

@@ -241,14 +241,14 @@ impl Shard {
     /// Sets whether reads and writes leave access data unchanged, for `CLIENT NO-TOUCH`. New keys
     /// and [`Shard::touch`] still update it.
     pub fn set_no_touch(&mut self, on: bool) {
-        self.no_touch = on;
-        self.may_ignore_reads = on || self.has_lrm_policy;
+        self.access.set_no_touch(on);
     }
 
     /// Whether a read of a key of `db` updates its access data.
     #[inline(always)]
     pub(super) fn read_is_use(&self, db: Db) -> bool {
-        !self.may_ignore_reads || !(self.no_touch || self.evictor.policies().ignores_reads(db))
+        !self.access.may_ignore_reads()
+            || !(self.access.no_touch() || self.evictor.policies().ignores_reads(db))
     }
 
     /// Looks up a key without side effects, for conditions and `OBJECT`.

@@ -203,7 +203,7 @@ impl Shard {
         expiry: Expiry,
         now: u64,
     ) -> bool {
-        if self.is_observed || self.no_touch || key.partition().0 >= self.scanned_from {
+        if self.is_observed || self.access.no_touch() || key.partition().0 >= self.scanned_from {
             return false;
         }
         let keyspace = &mut self.dbs[usize::from(db.0)];

@@ -52,7 +52,7 @@ impl Shard {
         if self.is_scanned(key.partition()) {
             self.before_write(db, key, Some(old));
         }
-        if !self.no_touch {
+        if !self.access.no_touch() {
             self.mark_used(old, now);
         }
         let record = self.raw_record(old);
@@ -229,7 +229,7 @@ impl Shard {
     pub(crate) fn note_change(&mut self, db: Db, key: &Key<'_>, now: u64) {
         self.changes += 1;
         self.touch_key(db, key.bytes, Fate::Written);
-        if !self.no_touch
+        if !self.access.no_touch()
             && let Some((_, handle)) = self.locate_live(db, key, now)
         {
             self.mark_used(handle, now);
@@ -248,7 +248,7 @@ impl Shard {
     ) {
         self.changes += 1;
         self.touch_key(db, key.bytes, fate);
-        if !self.no_touch {
+        if !self.access.no_touch() {
             self.mark_used(handle, now);
         }
     }
