@@ -281,7 +281,12 @@ impl ConfigSources {
     /// Replaces the previous entry, or extends it if the directive is cumulative.
     fn merge(&mut self, name: String, mut entry: Entry) {
         use toml::Value::{Array, String};
-        let previous = self.entries.remove(&name).map(|previous| previous.value);
+        let previous = self.entries.remove(&name);
+        let is_in_same_file = entry.line.is_some()
+            && previous
+                .as_ref()
+                .is_some_and(|previous| previous.source == entry.source);
+        let previous = previous.map(|previous| previous.value);
         let is_cumulative = name == "client-output-buffer-limit"
             || (name == "save" && entry.syntax == Syntax::Redis);
         entry.value = match (name.as_str(), previous, entry.value) {
@@ -295,6 +300,10 @@ impl ConfigSources {
             }
             ("user" | "role", previous, rule) => {
                 Array(previous.into_iter().chain([rule]).collect())
+            }
+            // Another file's list is replaced, so that `CONFIG REWRITE` can override an include.
+            ("namespaces", Some(String(previous)), String(value)) if is_in_same_file => {
+                String(previous + ";" + &value)
             }
             (_, Some(String(previous)), String(value)) if is_cumulative && !value.is_empty() => {
                 String(previous + " " + &value)

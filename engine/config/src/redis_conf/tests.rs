@@ -339,6 +339,14 @@ fn rewrite_changes_only_what_differs() {
 }
 
 #[test]
+fn namespaces_lines_add_up() {
+    let sandbox = Sandbox::new("namespaces");
+    let text = "namespaces \"1 name=a\"\nnamespaces \"2 name=b\"\n";
+    let settings = sandbox.load_conf(text, "").unwrap().config.settings;
+    assert_eq!(settings.value("namespaces").unwrap(), "1 name=a; 2 name=b");
+}
+
+#[test]
 fn a_file_without_settings_causes_a_warning() {
     let sandbox = Sandbox::new("empty");
     for (format, text, is_empty) in [
