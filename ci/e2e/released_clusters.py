@@ -96,7 +96,7 @@ def check_cluster(release: str, kind: str) -> None:
 
         # In each group, one member restarts from this build's snapshot, and two from the release's.
         for group in cluster.groups.values():
-            save(group.leader())
+            group.leader().save()
         for node in cluster.live():
             node.kill()
         for node in members(cluster):
@@ -105,11 +105,6 @@ def check_cluster(release: str, kind: str) -> None:
         for group in cluster.groups.values():
             group.wait_healthy()
             group.verify()
-
-
-def save(node: Node) -> None:
-    # `SAVE` fails while the node writes a snapshot of its own accord.
-    wait_for("a snapshot", functools.partial(node.call, "SAVE"))
 
 
 def case(release: str, kind: str) -> Callable[[], None]:
@@ -147,7 +142,7 @@ def record_cluster(binary: str, kind: str, flags: Sequence[str], scratch: Path) 
         for group in cluster.groups.values():
             group.verify()
         for node in members(cluster):
-            save(node)
+            node.save()
         reads += write_phase(cluster, level, "log")
         assert not others or {cluster.owner(f"new:{number}") for number in range(KEYS_PER_PHASE)} == set(GROUP_NAMES[kind])
         replies = {command: text(cluster.call(*command.split())) for command in reads}

@@ -144,6 +144,10 @@ class Node:
 
         wait_for(f"the gateway of {self.address}", connect)
 
+    def save(self) -> None:
+        # `SAVE` fails while the node writes a snapshot of its own accord.
+        wait_for("a snapshot", lambda: self.call("SAVE"))
+
     def status(self) -> Any:
         return json.loads(self.call("REPLICASET", "STATUS"))
 

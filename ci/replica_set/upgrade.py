@@ -2,7 +2,6 @@
 
 import argparse
 import contextlib
-import functools
 import itertools
 import json
 import random
@@ -220,7 +219,7 @@ class Application:
     def roll(self, group: ReplicaSet, nodes: Sequence[Node], release: Release) -> None:
         for node in nodes:
             # The next release must open both a snapshot and the log after it.
-            save(node)
+            node.save()
             self.advance()
             restart(group, node, *release.command)
             self.check_as_leader(group, node)
@@ -321,14 +320,9 @@ def catch_up(group: ReplicaSet, node: Node) -> None:
 
 
 def saves_incrementally(node: Node) -> bool:
-    save(node)
+    node.save()
     latest = max(node.dir.glob("snap/*/manifest")).parent
     return any(latest.glob("*.spill"))
-
-
-def save(node: Node) -> None:
-    # `SAVE` fails while the node writes a snapshot of its own accord.
-    wait_for("a snapshot", functools.partial(node.call, "SAVE"))
 
 
 def query(node: Node, sql: str) -> list[tuple[Any, ...]]:
