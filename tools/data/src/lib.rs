@@ -17,6 +17,7 @@ pub mod integrity;
 mod journal;
 mod key_filter;
 mod key_reader;
+mod outcome;
 mod progress;
 mod reply;
 mod search_indexes;
@@ -32,6 +33,7 @@ use std::{fmt, io};
 use upstream::{Address, Answer, Password, Peer};
 
 use netio::signals::Signals;
+use outcome::Outcome;
 
 /// A failure at run time.
 pub const EXIT_FAILED: u8 = 1;
@@ -90,14 +92,6 @@ impl From<TargetError> for ToolError {
             usage: matches!(error, TargetError::Usage(_)),
         }
     }
-}
-
-/// How a tool finished.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Outcome {
-    Whole,
-    Skipped,
-    Stopped,
 }
 
 impl Outcome {
@@ -210,9 +204,7 @@ fn conclude(run: impl FnOnce(Stop) -> Result<Outcome, ToolError>) -> ExitCode {
         .map_err(ToolError::step("cannot block signals"))
         .and_then(run);
     match outcome {
-        Ok(Outcome::Whole) => ExitCode::SUCCESS,
-        Ok(Outcome::Skipped) => ExitCode::from(EXIT_SKIPPED),
-        Ok(Outcome::Stopped) => ExitCode::from(EXIT_STOPPED),
+        Ok(outcome) => outcome.exit_code(),
         Err(error) => complain(if error.usage { EXIT_USAGE } else { EXIT_FAILED }, &error),
     }
 }
