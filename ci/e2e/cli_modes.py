@@ -73,6 +73,7 @@ class Corewheel(unittest.TestCase):
         for flag in ("--ldb", "--ldb-sync-mode"):
             self.assertIn("no Lua debugger", self.cli(f"{flag} --eval {self.script} n", status=2))
         self.assertIn("no argument is tag", self.cli("-X tag INCR n", status=2))
+        self.assertIn("line 1: lines must end", self.cli("-e", b"RPUSH cr x\rRPUSH cr y\r", status=2))
         self.assertIn("error on line 1", self.cli("-e", b"NONSENSE\nINCR n\n", status=1))
         self.assertEqual(self.cli(f"--eval {self.script} n"), "1\n")
 

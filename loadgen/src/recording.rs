@@ -212,9 +212,7 @@ impl Line {
         if text.is_empty() || text == b"OK" {
             return Ok(None);
         }
-        if text.contains(&b'\r') {
-            return Err("lines must end with LF or CRLF");
-        }
+        decoding::check_line(text)?;
         // An IPv6 address has brackets too, but no quote follows them.
         let head_end = text
             .windows(3)

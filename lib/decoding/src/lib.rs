@@ -30,6 +30,15 @@ pub fn read(path: &Path) -> io::Result<Vec<u8>> {
     Ok(text)
 }
 
+/// Checks a line of text that was split at LF. Where CR is white space, a file whose lines end with
+/// CR would pass for one long command or comment.
+pub fn check_line(line: &[u8]) -> Result<(), &'static str> {
+    match line.trim_ascii().contains(&b'\r') {
+        true => Err("lines must end with LF or CRLF"),
+        false => Ok(()),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

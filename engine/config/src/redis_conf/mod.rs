@@ -125,6 +125,7 @@ impl Parser {
             let error = |reason: String| {
                 ConfigError::syntax(format!("{}:{number}", path.display()), reason)
             };
+            decoding::check_line(line.as_bytes()).map_err(|why| error(why.to_owned()))?;
             let Some(directive) = Directive::parse(line).map_err(error)? else {
                 continue;
             };

@@ -407,6 +407,9 @@ fn files_are_read_as_editors_save_them() {
             5
         );
     }
+    sandbox.write("cr.conf", "# comment\rrequirepass secret\r");
+    let error = sandbox.load("$DIR/cr.conf").err().unwrap();
+    assert!(error.contains("cr.conf:1: lines must end"), "{error}");
     sandbox.write("null.json", "{\"timeout\": null}");
     assert!(
         sandbox

@@ -83,6 +83,18 @@ fn for_each_batch(
     }
 }
 
+/// Editors and Git change the line ends of RESP files. The parser would wait for more input.
+fn check_resp_line_end(input: &[u8]) -> Result<(), &'static str> {
+    let Some(rest) = input.strip_prefix(b"*") else {
+        return Ok(());
+    };
+    let digits = rest.iter().take_while(|byte| byte.is_ascii_digit());
+    match rest[digits.count()..] {
+        [b'\n', ..] | [b'\r', b'$', ..] => Err("RESP lines must end with CRLF"),
+        _ => Ok(()),
+    }
+}
+
 impl Batch {
     /// Adds the complete commands at the start of `input` and returns their length.
     fn fill(
@@ -93,6 +105,7 @@ impl Batch {
     ) -> Result<usize, String> {
         let mut at = 0;
         loop {
+            check_resp_line_end(&input[at..])?;
             let length = match parser.advance(&input[at..], &Limits::OPEN) {
                 Parsed::Incomplete => return Ok(at),
                 Parsed::Malformed(error) => {
@@ -105,6 +118,7 @@ impl Batch {
                     .push(&input[at..at + bytes], is_confirmed)
                     .map(|()| bytes)?,
                 Parsed::Inline { bytes, request } => {
+                    decoding::check_line(&input[at..at + bytes])?;
                     self.push(&request, is_confirmed).map(|()| bytes)?
                 }
             };
@@ -189,6 +203,8 @@ mod tests {
     fn stops_at_first_invalid_command() {
         for (rest, reason) in [
             ("*2\r\n$3\r\nGET\r\n", "unexpected end of input"),
+            ("*1\n$4\nPING\n", "RESP lines must end with CRLF"),
+            ("RPUSH l x\rRPUSH l y\r", "lines must end with LF or CRLF"),
             (
                 "*x\r\nPING\n",
                 "ERR Protocol error: invalid multibulk length",

@@ -156,9 +156,9 @@ impl Client {
         let input = io::BufReader::new(decoding::reader(io::stdin()));
         for (index, line) in input.split(b'\n').enumerate() {
             let line = line.map_err(ToolError::step("cannot read standard input"))?;
-            let args = split_words(&line).ok_or_else(|| {
-                ToolError::Usage(format!("line {}: unbalanced quotes", index + 1))
-            })?;
+            let invalid = |why: &str| ToolError::Usage(format!("line {}: {why}", index + 1));
+            decoding::check_line(&line).map_err(invalid)?;
+            let args = split_words(&line).ok_or_else(|| invalid("unbalanced quotes"))?;
             if args.is_empty() {
                 continue;
             }
