@@ -26,6 +26,9 @@ def case_replay_counts_hits_and_reports_errors() -> None:
         result = json.loads(replay(target, "a\nb 300000\na\nc\nb 300000\n", "--value-size", "100000").stdout)
         assert (result["requests"], result["hits"], result["hit_ratio"], result["byte_hit_ratio"]) == (5, 2, 0.4, 4 / 9), result
         assert sorted(client.call("STRLEN", key) for key in client.call("KEYS", "*")) == [100000, 100000, 300000]
+        timed = "1 7\n2 8\n3 7\n4 7\n"
+        assert "--trace-columns time,key" in replay(target, timed).stderr
+        assert json.loads(replay(target, timed, "--trace-columns", "time,key").stdout)["hits"] == 2
         client.call("CONFIG", "SET", "maxmemory", 1)
         for trace, cause in [("a\nb large\n", "line 2"), ("", "no requests"), ("new\n", "OOM")]:
             failed = replay(target, trace)

@@ -94,7 +94,7 @@ pub fn run(options: Options) -> ExitCode {
 }
 
 fn replay(plan: &Plan, path: &Path, load: &Load) -> Result<(), String> {
-    let replay = trace::replay(plan, path, plan.requests)?;
+    let replay = trace::replay(plan, path, load.work.trace_columns.clone(), plan.requests)?;
     if load.json.as_deref() != Some(Path::new("-")) {
         print!("{replay}");
     }

@@ -8,6 +8,7 @@ use super::commands::CommandOptions;
 use super::{KEYS, NOT_WITH_TRACE, WORK, values};
 use crate::keys::KeyShape;
 use crate::quantity;
+use crate::trace::Columns;
 use crate::workload::preset::Preset;
 use crate::workload::wait::{self, WaitRatio};
 use crate::workload::{Bounds, Mix, Sizes, Ttls, Ycsb};
@@ -58,6 +59,9 @@ pub(crate) struct Work {
     /// key that is missing gets written
     #[arg(long, value_name = "FILE", conflicts_with_all = NOT_WITH_TRACE, help_heading = WORK)]
     pub(crate) trace: Option<PathBuf>,
+    /// The columns of the trace, such as time,key or time,key,size [default: key,size]
+    #[arg(long, value_name = "NAMES", value_parser = Columns::parse, requires = "trace", help_heading = WORK)]
+    pub(crate) trace_columns: Option<Columns>,
     /// Send the commands that MONITOR printed, starting over at the end of the file
     #[arg(long, value_name = "FILE", conflicts_with_all = NOT_WITH_MONITOR, help_heading = WORK)]
     pub(crate) monitor_input: Option<PathBuf>,
