@@ -96,19 +96,51 @@ fn one_or_more<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<String>, D::Er
     }
 }
 
-impl Definition {
-    /// Text that starts with `{` is JSON. Any other is YAML.
-    pub(crate) fn parse(text: &str) -> Result<Definition, Problem> {
-        if text.trim_start().starts_with('{') {
-            serde_json::from_str(text).map_err(|error| {
-                Problem::syntax(&error, Some((error.line() as u64, error.column() as u64)))
-            })
-        } else {
-            reject_tags(text)?;
-            parse_yaml(text)
-        }
+/// Text that starts with `{` is JSON. Any other is YAML.
+pub(crate) fn parse<T: DeserializeOwned>(text: &str) -> Result<T, Problem> {
+    if text.trim_start().starts_with('{') {
+        serde_json::from_str(text).map_err(|error| {
+            Problem::syntax(&error, Some((error.line() as u64, error.column() as u64)))
+        })
+    } else {
+        reject_tags(text)?;
+        parse_yaml(text)
     }
+}
 
+/// The optional fields that are null. [`Definition`] cannot tell them from absent ones.
+#[derive(Deserialize)]
+pub(crate) struct Nulls {
+    transitions: Vec<NullGuard>,
+    #[serde(default, deserialize_with = "is_null")]
+    timeouts: bool,
+    #[serde(default, deserialize_with = "is_null")]
+    retention: bool,
+}
+
+#[derive(Deserialize)]
+struct NullGuard {
+    #[serde(default, deserialize_with = "is_null")]
+    guard: bool,
+}
+
+fn is_null<'de, D: Deserializer<'de>>(input: D) -> Result<bool, D::Error> {
+    Option::<IgnoredAny>::deserialize(input).map(|value| value.is_none())
+}
+
+impl Nulls {
+    pub(crate) fn paths(&self) -> impl Iterator<Item = String> {
+        let transitions = self.transitions.iter().enumerate();
+        let guards = transitions.filter(|(_, transition)| transition.guard);
+        let others = [("timeouts", self.timeouts), ("retention", self.retention)];
+        let others = others.into_iter().filter(|(_, is_null)| *is_null);
+        guards
+            .map(|(index, _)| format!("transitions[{index}].guard"))
+            .chain(others.map(|(name, _)| name.to_owned()))
+    }
+}
+
+impl Definition {
     pub(crate) fn canonical(&self) -> String {
         serde_json::to_string(self).expect("a definition serializes to JSON")
     }

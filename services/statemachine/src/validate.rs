@@ -1,6 +1,6 @@
 //! The semantic checks of a definition.
 
-use crate::definition::{Definition, Millis, UnknownFields};
+use crate::definition::{Definition, Millis, Nulls, UnknownFields, parse};
 use crate::guard::Guard;
 use crate::json;
 use crate::limits::{
@@ -22,11 +22,11 @@ pub struct Report {
 }
 
 /// Parses and checks a JSON or YAML definition. `unknown_fields` is the severity of a field that
-/// has no meaning.
+/// has no meaning, or is null. rstmdb accepts both.
 pub fn validate(text: &str, unknown_fields: Severity) -> Report {
     let text = text.trim_start_matches('\u{feff}');
-    let definition = match parse_within_limits(text) {
-        Ok(definition) => definition,
+    let (definition, nulls) = match parse_within_limits(text) {
+        Ok(parsed) => parsed,
         Err(problem) => {
             return Report {
                 definition: None,
@@ -36,6 +36,10 @@ pub fn validate(text: &str, unknown_fields: Severity) -> Report {
     };
     let mut checker = Checker::default();
     checker.fields(&definition.unknown, "", unknown_fields);
+    for path in nulls.paths() {
+        let message = "the value is empty or null; give one, or remove the field";
+        checker.report(unknown_fields, &path, message.to_owned());
+    }
     checker.states(&definition);
     checker.transitions(&definition, unknown_fields);
     checker.timeouts(&definition);
@@ -54,7 +58,7 @@ pub fn validate(text: &str, unknown_fields: Severity) -> Report {
     }
 }
 
-fn parse_within_limits(text: &str) -> Result<Definition, Problem> {
+fn parse_within_limits(text: &str) -> Result<(Definition, Nulls), Problem> {
     let limit = |size, max, unit| {
         if size > max {
             Err(Problem::syntax(
@@ -66,7 +70,7 @@ fn parse_within_limits(text: &str) -> Result<Definition, Problem> {
         }
     };
     limit(text.len(), DEFINITION_BYTES_MAX, "bytes")?;
-    let definition = Definition::parse(text)?;
+    let definition: Definition = parse(text)?;
     limit(
         definition.canonical().len(),
         DEFINITION_BYTES_MAX,
@@ -78,7 +82,7 @@ fn parse_within_limits(text: &str) -> Result<Definition, Problem> {
         JSON_DEPTH_MAX,
         "levels of nesting",
     )?;
-    Ok(definition)
+    Ok((definition, parse(text)?))
 }
 
 #[derive(Default)]

@@ -176,6 +176,33 @@ fn problems_have_positions() {
 }
 
 #[test]
+fn a_null_is_not_taken_for_an_absent_field() {
+    let start = "states: [a]\ninitial: a\ntransitions:\n  - from: a\n    event: e\n    to: a\n";
+    let json = r#"{"states":["a"],"initial":"a","transitions":[
+        {"from":"a","event":"e","to":"a","guard":null}]}"#;
+    for (text, line, path) in [
+        (format!("{start}    guard:\n"), 7, "transitions[0].guard"),
+        (
+            format!("{start}    guard: # ctx.a\nmeta: 1\n"),
+            7,
+            "transitions[0].guard",
+        ),
+        (format!("{start}    guard: ~\n"), 7, "transitions[0].guard"),
+        (format!("{start}retention:\n"), 7, "retention"),
+        (format!("{start}timeouts:\n"), 7, "timeouts"),
+        (json.to_owned(), 2, "transitions[0].guard"),
+    ] {
+        let found = problems(&text);
+        assert!(found.starts_with(&format!("{line}:")), "{text}: {found}");
+        assert!(
+            found.contains(&format!("Error {path}: the value is empty")),
+            "{found}"
+        );
+    }
+    assert!(validate(json, Severity::Warning).definition.is_some());
+}
+
+#[test]
 fn oversized_definitions_are_rejected() {
     let aliases: String = (1..12)
         .map(|n| format!("  - &a{n} [{}]\n", format!("*a{},", n - 1).repeat(9)))
