@@ -297,7 +297,7 @@ impl CrashWorld {
             ..SimOptions::default()
         };
         let net = SimNet::new(rng.bits(), network);
-        let disk = SimDisk::new(rng.bits(), plan.fault.options());
+        let disk = SimDisk::new(rng.bits(), plan.fault.options()).with_alignment(plan.seed);
         net.insert_disk(0, disk.clone());
         let mut settings = Settings {
             memory_bytes_max: 1 << 30,

@@ -132,6 +132,8 @@ pub struct Scan {
     at: u64,
     /// Buffered bytes of a possibly incomplete frame.
     buffer: Vec<u8>,
+    /// The padding of the last frame that has yet to be fed.
+    padding_bytes: usize,
     fault: Option<ScanFault>,
     /// Where the previous segment ended.
     ended: Option<(u64, u64)>,
@@ -156,6 +158,7 @@ impl Scan {
             known: Lsn(0),
             at: SEGMENT_HEADER_BYTES as u64,
             buffer: Vec::new(),
+            padding_bytes: 0,
             fault: None,
             ended: None,
             stray_bytes: 0,
@@ -201,7 +204,7 @@ impl Scan {
         self.known = self.known.max(lsn);
     }
 
-    /// Consumes consecutive bytes, starting at [`SEGMENT_HEADER_BYTES`]. Passes each completed
+    /// Consumes consecutive pieces of any length, starting at [`SEGMENT_HEADER_BYTES`]. Passes each completed
     /// frame that continues the LSN sequence to `take`, with its stored payload. Buffers at most
     /// one frame or, after invalid data, at worst the rest of the segment.
     ///
@@ -295,6 +298,8 @@ impl Scan {
     ) -> Result<(), LogError> {
         let buffer = std::mem::take(&mut self.buffer);
         self.parse(&buffer, true, take)?;
+        // The last frame's padding may be missing, which is equivalent to zeros.
+        self.padding_bytes = 0;
         if self.at < self.room_bytes || self.is_overfull() {
             self.cut = Some(Cut {
                 segment: self.seq,
@@ -328,6 +333,7 @@ impl Scan {
         while used < bytes.len() {
             let left = &bytes[used..];
             let step = match parse_frame(left, self.seed) {
+                _ if self.padding_bytes > 0 => self.padding_bytes,
                 Parsed::Frame(header, payload) => self.pass_frame(&header, payload, take)?,
                 Parsed::Incomplete(_) if !is_final => break,
                 Parsed::Incomplete(_) | Parsed::Invalid => {
@@ -338,7 +344,7 @@ impl Scan {
                     self.align_bytes
                 }
             };
-            // The last frame's padding may be missing, which is equivalent to zeros.
+            self.padding_bytes = step.saturating_sub(left.len());
             let step = step.min(left.len());
             used += step;
             self.at += step as u64;

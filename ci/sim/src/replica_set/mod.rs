@@ -273,7 +273,7 @@ impl World {
                 injected_bug: bug,
                 ..node_config(node, founders, total, &mut rng)
             },
-            disk: SimDisk::new(rng.bits(), DiskOptions::default()),
+            disk: SimDisk::new(rng.bits(), DiskOptions::default()).with_alignment(node as u64),
             process: None,
             start_ns: rng.below(if node < founders { 20 } else { 1500 } * MS),
             sessions: [Mix::Reads, Mix::Everything, Mix::Everything].map(Session::new),

@@ -1,5 +1,6 @@
 //! Fault injection and crash behavior of the simulated disk.
 
+use super::file::SECTOR_BYTES;
 use super::{Disk, Handle, Job, Node, Tree};
 use crate::file::{FileOperation, FileRequest};
 use std::io;
@@ -76,7 +77,7 @@ impl Disk {
 
     /// The actual offset of a write, which may be misdirected.
     pub(super) fn write_offset(&mut self, at: usize, bytes: usize, file_bytes: usize) -> usize {
-        let align = super::ALIGN_BYTES as usize;
+        let align = self.align_bytes as usize;
         let offsets = file_bytes.saturating_sub(bytes) / align;
         if offsets > 0 && self.rng.one_in(self.options.misdirect_one_in) {
             self.rng.below(offsets as u64) as usize * align
@@ -123,7 +124,7 @@ impl Disk {
 
     /// Writes some of the sectors: none, all, a prefix or a random subset.
     pub(super) fn tear(&mut self, handle: &Handle, at: usize, bytes: &[u8]) {
-        let sector_bytes = super::ALIGN_BYTES as usize;
+        let sector_bytes = SECTOR_BYTES;
         let sectors = bytes.len() / sector_bytes;
         let kind = self.rng.below(4);
         let first = self.rng.below(sectors as u64 + 1) as usize;

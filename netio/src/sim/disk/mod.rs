@@ -21,7 +21,9 @@ mod tree;
 pub use fault::DiskOptions;
 
 use super::rng::Rng;
-use crate::file::{FileDone, FileFailure, FileOperation, FileRequest, FileTraits, Space};
+use crate::file::{
+    FILE_ALIGN_BYTES, FileDone, FileFailure, FileOperation, FileRequest, FileTraits, Space,
+};
 use file::SECTOR_BYTES;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -30,9 +32,6 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use tree::{Node, Tree};
 
-/// Direct I/O alignment of simulated files.
-const ALIGN_BYTES: u32 = SECTOR_BYTES as u32;
-
 /// A simulated disk. Clones share the same state.
 #[derive(Clone)]
 pub struct SimDisk(Rc<RefCell<Disk>>);
@@ -40,6 +39,8 @@ pub struct SimDisk(Rc<RefCell<Disk>>);
 /// The state behind a [`SimDisk`].
 struct Disk {
     options: DiskOptions,
+    /// The direct I/O alignment of the files that are opened.
+    align_bytes: u32,
     rng: Rng,
     tree: Tree,
     /// Requests performed so far.
@@ -59,6 +60,7 @@ pub(super) struct Handle {
     node: u64,
     path: PathBuf,
     bytes: u64,
+    align_bytes: u32,
     writable: bool,
     /// Keeps the file alive.
     _open: Rc<()>,
@@ -91,7 +93,7 @@ impl Handle {
         FileTraits {
             bytes: self.bytes,
             direct: true,
-            align_bytes: ALIGN_BYTES,
+            align_bytes: self.align_bytes,
         }
     }
 }
@@ -101,6 +103,7 @@ impl SimDisk {
     pub fn new(seed: u64, options: DiskOptions) -> SimDisk {
         SimDisk(Rc::new(RefCell::new(Disk {
             options,
+            align_bytes: SECTOR_BYTES as u32,
             rng: Rng::new(seed),
             tree: Tree::new(),
             clock: 0,
@@ -117,7 +120,17 @@ impl SimDisk {
         let copy = SimDisk::new(seed, disk.options.clone());
         copy.0.borrow_mut().tree = disk.tree.copy();
         copy.0.borrow_mut().clock = disk.clock;
+        copy.0.borrow_mut().align_bytes = disk.align_bytes;
         copy
+    }
+
+    /// Lets `choice` select one of the direct I/O alignments that a real file can have. A new disk
+    /// has the smallest.
+    pub fn with_alignment(self, choice: u64) -> SimDisk {
+        let doublings = (FILE_ALIGN_BYTES / SECTOR_BYTES).ilog2();
+        self.0.borrow_mut().align_bytes =
+            (SECTOR_BYTES as u32) << (choice % u64::from(doublings + 1));
+        self
     }
 
     /// Changes the options for subsequent requests.
@@ -351,6 +364,7 @@ impl Disk {
             node,
             path: path.to_owned(),
             bytes: file.bytes() as u64,
+            align_bytes: self.align_bytes,
             writable: false,
             _open: file.open_ref(),
         })

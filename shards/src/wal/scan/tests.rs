@@ -779,3 +779,42 @@ fn cleanly_closed_wal_may_be_short() {
     before.files[0].resize(SEGMENT_HEADER_BYTES + 1024, 0);
     assert!(!cut(&before.files));
 }
+
+#[test]
+fn every_alignment_can_be_fed_in_pieces_of_any_size() {
+    for align_bytes in [512, 1024, 2048, 4096] {
+        let header = SegmentHeader {
+            align_bytes,
+            ..header(0)
+        };
+        let lengths = [10, 448, 449, 5000, 1];
+        let mut frames = Vec::new();
+        for (first, bytes) in (1..).zip(lengths) {
+            let spec = FrameSpec {
+                at: (SEGMENT_HEADER_BYTES + frames.len()) as u64,
+                first_lsn: Lsn(first),
+                synced_lsn: Lsn(first - 1),
+                clock_ms: 0,
+                entry_count: 1,
+                raw_bytes: bytes as u32,
+                flags: FrameFlags::ENTRIES,
+                key_number: 0,
+            };
+            let payload = payload(first, bytes);
+            frames.extend(frame_header(&spec, &payload, header.seed()));
+            frames.extend(payload);
+            frames.resize(frames.len().next_multiple_of(align_bytes as usize), 0);
+        }
+        for piece_bytes in [1, 100, 512, 1024, 3000, 4096, 1 << 20] {
+            let mut scan = Scan::begin(&header, header.seed(), Lsn(1));
+            let mut taken = Vec::new();
+            let mut take = |_: &FrameHeader, payload: &[u8]| taken.push(payload.len());
+            for piece in frames.chunks(piece_bytes) {
+                scan.feed(piece, &mut take).unwrap();
+            }
+            let tail = scan.finish(&mut take).unwrap();
+            assert_eq!(taken, lengths, "{align_bytes} in pieces of {piece_bytes}");
+            std::assert_matches!(tail, Tail::Clean { end: Lsn(6), .. });
+        }
+    }
+}

@@ -55,6 +55,9 @@ impl Run {
         .set("durability", durability);
         set_disk_limit(&mut recipe.settings, DISK_BYTES);
         let mut world = World::new(recipe);
+        world
+            .net
+            .insert_disk(0, world.net.disk(0).with_alignment(seed / 2));
         world.recover();
         let clients = (0..CLIENTS).map(|_| world.client()).collect();
         let cores = world.cores.len() as u16;
