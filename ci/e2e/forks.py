@@ -118,7 +118,7 @@ class Forks(unittest.TestCase):
         replace_with_copy(node.dir)
         node.start()
         self.expect_suspended(eu, us)
-        self.assertIn("fencing tokens and job IDs are issued again", node.log())
+        self.assertIn("continue above all that the original has issued", node.log())
         self.assertIn("--nothing-lost", region_tool(eu, "resume", status=2))
         region_tool(eu, "resume", "--nothing-lost", "--namespace", "1")
         self.expect_suspended(eu, us)

@@ -42,6 +42,7 @@ use persistence::server::Server;
 use persistence::snapshot::{AfterSave, FinalSave, SaveOutcome, Snapshots};
 use persistence::spill::SharedSpill;
 use persistence::wal::barrier::BarrierProgress;
+use persistence::wal::cut::CutSource;
 use persistence::wal::journal::JournalQueue;
 use shards::MemoryLedger;
 use shards::headroom::HeadroomLedger;
@@ -65,6 +66,7 @@ pub struct SharedState {
     pub(crate) final_save: FinalSave,
     /// The durability barrier in progress.
     pub(crate) barrier: BarrierProgress,
+    pub(crate) wal_cuts: CutSource,
     /// Whether any core rejects writes.
     pub(crate) write_admission: WriteAdmission,
     /// The script cache.
@@ -232,6 +234,7 @@ impl SharedState {
             busy_scripts: Condition::default(),
             pending_pauses: Condition::default(),
             barrier: BarrierProgress::default(),
+            wal_cuts: CutSource::default(),
             write_admission: WriteAdmission::default(),
             archive: Archive::default(),
             journal_queue: Arc::default(),

@@ -163,6 +163,7 @@ impl Shard {
                 in_partition(entry, Slot::of(name))?;
                 self.replay_store(entry.db, name, effects)
             }
+            Body::Cut(_) => Err(refused("a cut must concern all partitions")),
             // Only the reset of a replica set's clock logs a tick for a single partition.
             Body::Tick => {
                 self.expire_partition(PartitionId(entry.partition), entry.clock_ms);
@@ -220,7 +221,7 @@ impl Shard {
         partitions: &dyn Fn(u16) -> bool,
     ) -> Result<(), LogError> {
         let Body::Command(encoded_args) = entry.body else {
-            return if entry.body == Body::Tick {
+            return if entry.is_marker() {
                 Ok(())
             } else {
                 Err(refused("one key cannot be in all partitions"))

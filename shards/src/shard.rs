@@ -12,6 +12,7 @@
 mod change_index;
 mod collections;
 mod compression;
+mod cut;
 mod damage;
 mod defrag;
 mod digest;
@@ -84,6 +85,7 @@ use crate::storage::heap::{BufferOffer, Heap};
 use crate::store_host::StoreHost;
 use crate::system::Records;
 use crate::value::json::Rules;
+pub use cut::CutUser;
 use digest::DigestScan;
 use headroom::Headroom;
 use partitions::Partitions;
@@ -210,6 +212,7 @@ pub struct Shard {
     /// No snapshot or digest is scanning a lower partition. Every change compares its own with it.
     scanned_from: u16,
     snapshot: Option<Box<SnapshotScan>>,
+    cuts: cut::Cuts,
     digests: Vec<DigestScan>,
 
     // Observers of changes.
@@ -272,6 +275,7 @@ impl Shard {
             rng: Rng::new(config.chance_seed),
             scanned_from: NO_SCAN,
             snapshot: None,
+            cuts: cut::Cuts::default(),
             digests: Vec::new(),
             is_observed: false,
             records_key_events: false,

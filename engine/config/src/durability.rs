@@ -180,6 +180,19 @@ impl DurabilityPolicy {
         self.logs() && self.levels().any(|level| level == Level::None)
     }
 
+    /// Whether some namespace is logged, but acknowledges writes before they are durable.
+    pub fn replies_before_sync(&self) -> bool {
+        self.levels()
+            .any(|level| matches!(level, Level::Every { .. } | Level::Periodic { .. }))
+    }
+
+    /// The namespaces below `db_count` that are not logged.
+    pub fn unlogged(&self, db_count: u16) -> impl Iterator<Item = Db> {
+        (0..db_count)
+            .map(Db)
+            .filter(|db| self.level(*db) == Level::None)
+    }
+
     /// Whether reads in any namespace must wait for the data they return to commit.
     pub fn reads_await_commit(&self) -> bool {
         self.levels().any(Level::holds_parts)
@@ -187,9 +200,8 @@ impl DurabilityPolicy {
 
     /// The namespaces below `db_count` that are unlogged now and logged under `next`.
     pub fn newly_logged(&self, next: &DurabilityPolicy, db_count: u16) -> impl Iterator<Item = Db> {
-        (0..db_count)
-            .map(Db)
-            .filter(|db| self.level(*db) == Level::None && next.level(*db) != Level::None)
+        self.unlogged(db_count)
+            .filter(|db| next.level(*db) != Level::None)
     }
 
     /// The highest namespace with an override.

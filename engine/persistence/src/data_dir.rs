@@ -1,6 +1,6 @@
 //! The layout of the data directory.
 //!
-//! `lock` · `node` · `following` · `unlogged` · `namespaces` · `disk-limit` ·
+//! `lock` · `node` · `following` · `unlogged` · `save-request` · `namespaces` · `disk-limit` ·
 //! `log/g{generation}-c{core}-{seq}.log` · `log/g{generation}.open` · `log/sync.journal` ·
 //! `snap/{id}/c{core}.snap` · `snap/{id}/manifest` · `c{core}.graph` ·
 //! `spill/c{core}-{seq}.spill`. Files ending in `.tmp` are incomplete and ignored. Files ending in
@@ -76,6 +76,11 @@ impl DataDir {
     /// Exists while some writes bypass the WAL; see [`crate::snapshot::Unlogged`].
     pub fn unlogged(&self) -> PathBuf {
         self.root.join("unlogged")
+    }
+
+    /// Exists while a backup waits for a snapshot of the unlogged data.
+    pub fn save_request(&self) -> PathBuf {
+        self.root.join("save-request")
     }
 
     /// One core's [vector graphs](crate::graph_file).

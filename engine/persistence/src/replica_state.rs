@@ -14,6 +14,8 @@ pub struct StateFile {
     pub origin: Origin,
     /// Whether a full sync is incomplete.
     pub is_half: bool,
+    /// Whether the data lacks something that the primary has acknowledged. Not kept with `is_half`.
+    pub has_skipped: bool,
 }
 
 /// The state file, if the data directory has one.
@@ -21,6 +23,7 @@ pub type SavedState = Option<StateFile>;
 
 const WHOLE: &str = "whole";
 const HALF: &str = "half";
+const SKIPPED: &str = "skipped";
 
 impl StateFile {
     /// Reads the state file in `dir`, if there is one.
@@ -41,22 +44,22 @@ impl StateFile {
 
     fn parse(text: &str) -> Option<StateFile> {
         let (origin, state) = text.trim_end().split_once('\n')?;
-        let is_half = [(WHOLE, false), (HALF, true)]
-            .into_iter()
-            .find(|(word, _)| *word == state)?
-            .1;
-        Some(StateFile {
-            origin: origin.parse().ok()?,
-            is_half,
-        })
+        [WHOLE, HALF, SKIPPED]
+            .contains(&state)
+            .then_some(StateFile {
+                origin: origin.parse().ok()?,
+                is_half: state == HALF,
+                has_skipped: state == SKIPPED,
+            })
     }
 
     fn text(&self) -> String {
-        format!(
-            "{}\n{}\n",
-            self.origin,
-            if self.is_half { HALF } else { WHOLE }
-        )
+        let state = match (self.is_half, self.has_skipped) {
+            (true, _) => HALF,
+            (false, true) => SKIPPED,
+            (false, false) => WHOLE,
+        };
+        format!("{}\n{state}\n", self.origin)
     }
 
     /// Writes the file durably.
@@ -82,13 +85,14 @@ mod tests {
 
     #[test]
     fn state_file_round_trips_and_rejects_invalid_text() {
-        for is_half in [false, true] {
+        for (is_half, has_skipped) in [(false, false), (true, false), (false, true)] {
             let state_file = StateFile {
                 origin: Origin {
                     host: "::1".into(),
                     port: 7,
                 },
                 is_half,
+                has_skipped,
             };
             assert_eq!(StateFile::parse(&state_file.text()), Some(state_file));
         }

@@ -1,4 +1,4 @@
-//! A fair lock for a shard's point-in-time scan. Snapshots and full syncs take turns, one partition
+//! A fair lock for a shard's point-in-time scan. Snapshots, moves and followers take turns, one partition
 //! at a time.
 
 /// A user of the scan.
@@ -6,8 +6,6 @@
 pub enum Scanner {
     /// The snapshot writer.
     Snapshot,
-    /// A replica's full sync.
-    Replica,
     /// A move to another group.
     Move,
     /// The full sync of a member of an asynchronous group.
@@ -34,6 +32,10 @@ impl ScanLock {
         is_free
     }
 
+    pub fn is_held_by(&self, who: Scanner) -> bool {
+        self.holder == Some(who)
+    }
+
     /// Releases the lock, or stops waiting for it.
     pub fn leave(&mut self, who: Scanner) {
         self.holder = self.holder.filter(|holder| *holder != who);
@@ -49,17 +51,17 @@ mod tests {
     fn scanners_alternate_and_a_cancelled_waiter_does_not_block() {
         let mut lock = ScanLock::default();
         assert!(lock.enter(Scanner::Snapshot));
-        assert!(!lock.enter(Scanner::Replica));
+        assert!(!lock.enter(Scanner::Follower));
         lock.leave(Scanner::Snapshot);
         assert!(
             !lock.enter(Scanner::Snapshot),
             "the waiting scanner is next"
         );
-        assert!(lock.enter(Scanner::Replica));
-        lock.leave(Scanner::Replica);
+        assert!(lock.enter(Scanner::Follower));
+        lock.leave(Scanner::Follower);
         assert!(lock.enter(Scanner::Snapshot));
-        assert!(!lock.enter(Scanner::Replica));
-        lock.leave(Scanner::Replica);
+        assert!(!lock.enter(Scanner::Follower));
+        lock.leave(Scanner::Follower);
         lock.leave(Scanner::Snapshot);
         assert!(lock.enter(Scanner::Snapshot), "no scanner is waiting");
     }

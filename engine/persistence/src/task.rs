@@ -339,6 +339,14 @@ impl TaskContext {
         .await
     }
 
+    /// Like [`TaskContext::unlink`], for a file that may not exist.
+    pub(crate) async fn unlink_if_present(&self, path: &Path) -> Result<(), FileFailure> {
+        match self.unlink(path).await {
+            Err(failure) if failure.cause.kind() == std::io::ErrorKind::NotFound => Ok(()),
+            unlinked => unlinked,
+        }
+    }
+
     /// Deletes an obsolete WAL file, or renames it for the archive.
     pub(crate) async fn retire_wal_file(
         &self,

@@ -57,14 +57,13 @@ impl Timeline {
             return Ok(timeline);
         }
         tracing::warn!(
-            "{} is a copy, or its {FILE_NAME} is damaged; its backups get a new node ID. If the \
-             original served after the copy was made, revisions, fencing tokens and job IDs are \
-             issued again; a backup and `corewheel restore` raise them",
+            "{} is a copy, or its {FILE_NAME} is damaged; its backups get a new node ID, and its \
+             revisions, fencing tokens and job IDs continue above all that the original has issued",
             dir.display()
         );
         let forked = timeline
             .renamed()
-            .forked(boot::now().wall.0, Counters::Keep);
+            .forked(boot::now().wall.0, Counters::Raise);
         forked.save(dir).map(|()| forked)
     }
 

@@ -14,6 +14,9 @@ use shards::number;
 use wire::{Args, Reply};
 
 const IN_PROGRESS: &str = "ERR FAILOVER already in progress.";
+const WOULD_LOSE_DATA: &str = "ERR FAILOVER would lose this server's jobs, locks, versioned keys, \
+    state machines or SQL tables, which replicas do not get. Use a replica set, or accept that with \
+    FAILOVER TO host port TIMEOUT ms FORCE.";
 
 /// `FAILOVER [TO host port [FORCE]] [ABORT] [TIMEOUT milliseconds]`. Outside a replica set, the
 /// reply only means that the failover has begun, as in Redis.
@@ -64,12 +67,18 @@ pub(super) fn failover<K: Kernel>(
                 unreachable!("core 0 has the status")
             };
             let checked = check(&options, &status.followers);
+            if checked.is_ok() && status.has_omission && !options.is_forced {
+                return reply.error(WOULD_LOSE_DATA);
+            }
             if let Err(why) = checked.and_then(|()| check_may_replicate(ctx)) {
                 return reply.error(why);
             }
             if !ctx.shared().following.claim_failover() {
                 return reply.error(IN_PROGRESS);
             }
+            ctx.shared()
+                .following
+                .set_failover_forced(options.is_forced);
             ctx.begin_failover(options);
             reply.ok();
         }),

@@ -132,7 +132,19 @@ fn record_handshake<K: Kernel>(
     Ok(())
 }
 
-/// `PSYNC replicationid offset [FAILOVER]`
+const LACKS_DATA: &str = "ERR this replica lacks some of its primary's data, which a promotion would \
+    lose; see the log, and use REPLICAOF NO ONE FORCE to accept that";
+
+fn lacks_data<K: Kernel>(ctx: &CommandContext<'_, K>) -> bool {
+    let following = &ctx.shared().following;
+    following.skipped().since_full_sync() > 0 && !following.is_half()
+}
+
+fn is_keyword(args: Args<'_>, index: usize, keyword: &str) -> bool {
+    index < args.len() && args.get(index).eq_ignore_ascii_case(keyword.as_bytes())
+}
+
+/// `PSYNC replicationid offset [FAILOVER [FORCE]]`
 pub(super) fn psync<K: Kernel>(
     ctx: &mut CommandContext<'_, K>,
     request: &Request,
@@ -140,7 +152,7 @@ pub(super) fn psync<K: Kernel>(
 ) {
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
-    let is_failover = args.len() > 3 && args.get(3).eq_ignore_ascii_case(b"failover");
+    let is_failover = is_keyword(args, 3, "failover");
     if is_failover && ctx.settings().origin.is_none() {
         return reply.error("ERR PSYNC FAILOVER can't be sent to a master.");
     }
@@ -161,6 +173,9 @@ pub(super) fn psync<K: Kernel>(
     let following = &ctx.shared().following;
     if following.report().id.as_bytes() != args.get(1) || following.is_half() {
         return reply.error("ERR PSYNC FAILOVER replid must match my replid.");
+    }
+    if lacks_data(ctx) && !is_keyword(args, 4, "force") {
+        return reply.error(LACKS_DATA);
     }
     if ctx
         .connection()
@@ -257,7 +272,7 @@ fn request_sync<K: Kernel>(
     ctx.request_sync(sync_request);
 }
 
-/// `REPLICAOF (host port | NO ONE)`, `SLAVEOF`: makes this server a replica or a primary. See
+/// `REPLICAOF (host port | NO ONE [FORCE])`, `SLAVEOF`: makes this server a replica or a primary. See
 /// [`crate::psync::replica`].
 pub(super) fn replicaof<K: Kernel>(
     ctx: &mut CommandContext<'_, K>,
@@ -270,9 +285,17 @@ pub(super) fn replicaof<K: Kernel>(
         return reply.error("ERR REPLICAOF not allowed while failing over.");
     }
     let settings = ctx.settings();
-    if args.get(1).eq_ignore_ascii_case(b"no") && args.get(2).eq_ignore_ascii_case(b"one") {
+    let promotes = is_keyword(args, 1, "no") && is_keyword(args, 2, "one");
+    let is_forced = promotes && is_keyword(args, 3, "force");
+    if args.len() > 3 + usize::from(is_forced) {
+        return reply.error(errors::SYNTAX);
+    }
+    if promotes {
         if settings.origin.is_none() {
             return reply.ok();
+        }
+        if lacks_data(ctx) && !is_forced {
+            return reply.error(LACKS_DATA);
         }
         return ctx.promote(Requester::Operator);
     }

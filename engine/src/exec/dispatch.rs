@@ -432,6 +432,7 @@ impl<K: Kernel> Core<K> {
             CoreMessage::Outcome(handle, outcome) => self.on_outcome(handle, *outcome),
             CoreMessage::Unwatch(watched) => self.release_watches(&watched),
             CoreMessage::Barrier(step) => self.on_barrier_step(step),
+            CoreMessage::Cut(cut) => self.schedule(ShardTask::Cut(cut)),
             CoreMessage::ReplyPieces(handle, pieces) => {
                 self.complete_reply_in_pieces(handle, pieces)
             }

@@ -6,6 +6,7 @@ use crate::psync::primary::Message as PsyncMessage;
 use crate::pubsub::Publication;
 use crate::pubsub::group::PushGroup;
 use crate::pubsub::tracking::{Concern, Invalidation, TrackingClient};
+use crate::txn::cut::Cut;
 use crate::txn::locks::{Commit, LockReply, LockRequest};
 use crate::txn::multi::Transaction;
 use crate::txn::multi::outcome::Outcome;
@@ -75,6 +76,8 @@ pub enum CoreMessage {
     ReplyPieces(ReplyHandle, Vec<Vec<u8>>),
     /// A durability barrier step.
     Barrier(BarrierStep),
+    /// A point of the request order, sent to all cores. No response.
+    Cut(Box<Cut>),
     /// The sync journal has changed in a way that concerns the receiver. No response.
     PollJournal,
     /// Concerns a blocked client. Steps for the connection's core use the response channel, as they

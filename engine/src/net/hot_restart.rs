@@ -245,7 +245,8 @@ impl SharedState {
             ));
         }
         let caller = self.succession.call().map_err(|error| error.to_string())?;
-        let promoted = Peer::over(caller, "server itself").demand(&[b"REPLICAOF", b"NO", b"ONE"]);
+        let promoted =
+            Peer::over(caller, "server itself").demand(&[b"REPLICAOF", b"NO", b"ONE", b"FORCE"]);
         promoted.map(drop).map_err(|error| error.to_string())
     }
 }

@@ -20,8 +20,9 @@ pub(crate) const MID_SCAN_FIELD: &str = "corewheel-mid-scan";
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Note {
-    /// A full sync sends each partition as of a different offset. Until [`Note::ScanEnds`], its
-    /// replica has writes from beyond its offset, so equal offsets do not mean equal data.
+    /// A full sync of release 0.3.0 sends each partition as of a different offset. Until
+    /// [`Note::ScanEnds`], its replica has writes from beyond its offset, so equal offsets do not
+    /// mean equal data.
     ScanBegins,
     ScanEnds,
     Definitions(DefinitionChanges),
@@ -32,6 +33,8 @@ pub(crate) enum Note {
     },
     /// Follows the deletions of an erasure. Their values must leave dictionaries and the spill log.
     Erasure,
+    /// The primary has data that the stream has no form for.
+    Omission,
 }
 
 /// Changes to the [`shared_definitions`].
@@ -84,6 +87,7 @@ impl Note {
             Note::ScanBegins => words.push(b"scan-begins"),
             Note::ScanEnds => words.push(b"scan-ends"),
             Note::Erasure => words.push(b"erasure"),
+            Note::Omission => words.push(b"omission"),
             Note::Item { key, prefix } => words.extend([b"item", key.as_slice(), prefix]),
             Note::Definitions(changes) => {
                 let kind: &[u8] = match changes.is_complete {
@@ -120,6 +124,7 @@ impl Note {
             [CAPABILITY, b"scan-begins"] => return Some(Note::ScanBegins),
             [CAPABILITY, b"scan-ends"] => return Some(Note::ScanEnds),
             [CAPABILITY, b"erasure"] => return Some(Note::Erasure),
+            [CAPABILITY, b"omission"] => return Some(Note::Omission),
             [CAPABILITY, b"item", key, prefix] => {
                 return Some(Note::Item {
                     key: key.to_vec(),

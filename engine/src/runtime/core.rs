@@ -412,6 +412,7 @@ impl<K: Kernel> Core<K> {
         self.adopt_arrivals();
         self.listeners.stop(&mut self.kernel);
         self.stop = Stop::Draining(MonotonicNs(self.now.monotonic.0 + DRAIN_NS_MAX));
+        self.update_wal_order();
         self.leave_all_waits(UnblockReason::Gone);
     }
 

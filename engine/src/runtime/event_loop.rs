@@ -492,13 +492,11 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Whether active expiry may run. It stops while the WAL closes, or the keys would reappear
-    /// after a restart. It also stops while a replica attaches, or a large hash would be resent for
-    /// every batch of expired fields.
+    /// after a restart.
     fn may_expire_keys(&self) -> bool {
         self.active_expire
             && self.clients.pause().is_none()
             && !self.shared.pending_pauses.is_held()
-            && !self.executor.effects.awaits_listener()
             && self.transfer.is_available()
             && self.recovery.is_none()
             && self.member.is_leading()

@@ -6,6 +6,7 @@ use crate::net::connection::{Modes, Stalls};
 use crate::runtime::core::{Core, Stop};
 use crate::runtime::features::member;
 use crate::system;
+use crate::txn::cut::Cut;
 use base::fault_injection::{Bug, is_injected};
 use base::request::{ReplyHandle, Request};
 use config::settings::Settings;
@@ -16,6 +17,7 @@ use persistence::recovery::{Recovery, RecoveryError, RecoveryStep};
 use persistence::server::Context;
 use persistence::snapshot::Snapshotter;
 use persistence::wal::FileOwner;
+use shards::Db;
 use shards::command::{COMMANDS_BY_NUMBER, Flags};
 use shards::wal::{Generation, NodeId};
 
@@ -125,6 +127,12 @@ impl<K: Kernel> Core<K> {
         match step {
             RecoveryStep::Loaded(identity, snapshotter) => {
                 self.begin_log(identity.node, identity.generation, identity.clock_ms);
+                let settings = &self.executor.settings;
+                let unlogged: Vec<Db> = settings
+                    .logging_policy()
+                    .unlogged(settings.db_count)
+                    .collect();
+                snapshotter.note_unlogged(&mut persistence_context!(self), &unlogged);
                 self.snapshotter = Some(snapshotter);
                 if let Some(dir) = &self.executor.settings.dir {
                     self.indexes
@@ -148,6 +156,7 @@ impl<K: Kernel> Core<K> {
         let releases = delayed && !recovery.delays_requests();
         self.recovery = (!is_over).then_some(recovery);
         if is_over {
+            self.update_wal_order();
             self.compress_while_loading();
             if self.executor.shard.spills() {
                 self.executor.shard.end_recovery();
@@ -188,8 +197,18 @@ impl<K: Kernel> Core<K> {
         self.executor
             .journal
             .set_budget(settings.memory_bytes_max, self.placement.core_count());
+        let before = self.executor.journal.durability_policy();
+        let unlogged: Vec<Db> = settings
+            .logging_policy()
+            .newly_logged(before, settings.db_count)
+            .collect();
         let gaps = self.wal.configure(&mut self.executor.journal, settings);
+        self.update_wal_order();
         if let Some(snapshotter) = &mut self.snapshotter {
+            if !gaps.is_empty() || !unlogged.is_empty() {
+                snapshotter.note_unlogged(&mut persistence_context!(self), &unlogged);
+                self.shared.snapshots.note_logging_changed();
+            }
             gaps.into_iter()
                 .for_each(|db| snapshotter.open_gap(&mut persistence_context!(self), db));
         }
@@ -240,6 +259,7 @@ impl<K: Kernel> Core<K> {
                 &self.shared.barrier,
                 self.is_draining(),
             ))
+            .chain(self.executor.journal.cut_due())
             .chain(member_due)
             .min()
     }
@@ -324,11 +344,21 @@ impl<K: Kernel> Core<K> {
         } else {
             snapshotter.abandon_waiters()
         };
+        if let Some(number) = snapshotter.take_due_cut() {
+            self.send_cut(&Cut::Snapshot(number));
+        }
         for (handle, reply) in replies {
             if self.connection(handle.conn).is_some() {
                 self.complete_reply(handle, reply.as_bytes());
                 self.unstall(handle.conn, Stalls::JOINT);
             }
+        }
+    }
+
+    /// See [`Snapshotter::place_cut`].
+    pub(crate) fn place_snapshot_cut(&mut self, number: u64) {
+        if let Some(snapshotter) = &mut self.snapshotter {
+            snapshotter.place_cut(&mut persistence_context!(self), &self.wal, number);
         }
     }
 

@@ -184,13 +184,19 @@ impl Server {
         if settings.memory_bytes_max == 0 {
             settings.memory_bytes_max = default_bytes_max();
         }
-        let is_half = remembered.is_some_and(|note| note.is_half);
+        let is_half = remembered.as_ref().is_some_and(|note| note.is_half);
         let settings = Arc::new(settings);
         let save_standalone =
             || Server::launch(&settings, &open, Mode::Offline, false, &|_| Ok(()))?.save_and_stop();
         let mode = MemberSetup::new(&settings, save_standalone)?
             .map_or(Mode::Standalone, |setup| Mode::Member(Box::new(setup)));
-        let server = Server::launch(&settings, &open, mode, is_half, before_serving)?;
+        let before_serving = |shared: &SharedState| {
+            if remembered.as_ref().is_some_and(|note| note.has_skipped) {
+                shared.following.skipped().count();
+            }
+            before_serving(shared)
+        };
+        let server = Server::launch(&settings, &open, mode, is_half, &before_serving)?;
         replica::start(&server.shared, server.settings.port, settings.dir.clone())
             .map_err(ServerError::Thread)?;
         Ok(server)

@@ -42,6 +42,19 @@ impl<K: Kernel> Core<K> {
         if self.transfer.is_stuck(self.now.monotonic, SCRIPT_NS_MAX) {
             self.shared.final_save.fail("a script is still running");
         }
+        let is_async = self.executor.settings.is_async_group();
+        if is_async && self.shared.final_save.is_requested() {
+            // The group must not wait for the save. Once it has resigned, a member cannot go on.
+            self.shared.final_save.force();
+            if self.member.is_loading() {
+                self.shared.final_save.fail("the member has no whole copy");
+            } else if !self
+                .member
+                .resign(&self.shared.replica_set, self.now.monotonic)
+            {
+                return;
+            }
+        }
         // System records keep changing during the pause, but they are in the WAL under every
         // durability policy.
         let has_changed = self
@@ -50,10 +63,12 @@ impl<K: Kernel> Core<K> {
             .is_some_and(|snapshotter| snapshotter.has_unsaved_data(&self.executor.shard));
         // The replication stream is not paused, and a replica fetches what it missed from its
         // primary.
+        let is_replica =
+            self.executor.settings.origin.is_some() || (is_async && !self.member.is_leading());
         let has_unsaved = self
             .transfer
             .is_available()
-            .then_some(has_changed && self.executor.settings.origin.is_none());
+            .then_some(has_changed && !is_replica);
         // Collected first, so that the step below reflects their outcome.
         let clients = self
             .snapshotter

@@ -13,11 +13,12 @@ use crate::runtime::core::Core;
 use crate::txn::task::ShardTask;
 use base::fault_injection::{Bug, is_injected};
 use base::request::TxnId;
-use base::slot_map::CoreId;
+use base::slot_map::{CoreId, SlotMap};
 use netio::{Kernel, MonotonicNs};
 use persistence::commit::CommitLog;
 use persistence::wal::barrier::{BarrierProgress, BarrierStep, Parts, Started};
 use persistence::wal::buffer::{PartTag, WalBuffer};
+use persistence::wal::cut::WalCut;
 use shards::wal::{Lsn, PartMode};
 use std::sync::Arc;
 
@@ -77,6 +78,14 @@ impl Barriers {
         wal.begin_part(tag);
     }
 
+    /// What the next barrier must cover.
+    fn uncovered(&mut self, wal: &WalBuffer, placement: SlotMap) -> &mut Parts {
+        if wal.needs_barrier_with_cut() {
+            self.uncovered.require_cut(placement);
+        }
+        &mut self.uncovered
+    }
+
     /// When [`Core::poll_barriers`] has work; `None` if a message or a sync must come first.
     #[inline]
     pub(crate) fn due(
@@ -115,7 +124,7 @@ impl<K: Kernel> Core<K> {
             && !self.shared.barrier.is_running()
     }
 
-    /// Requests a barrier if one is due, and reports this core's sync.
+    /// Requests a barrier or a cut if one is due, and reports this core's sync.
     #[inline]
     pub(crate) fn poll_barriers(&mut self) {
         let wal = &self.executor.journal;
@@ -125,6 +134,14 @@ impl<K: Kernel> Core<K> {
             // In this order, so that the request can join the barrier that the report starts.
             self.request_barrier();
             self.report_sync();
+        }
+        if self
+            .executor
+            .journal
+            .cut_due()
+            .is_some_and(|at| at <= self.now.monotonic)
+        {
+            self.start_wal_cut();
         }
     }
 
@@ -142,8 +159,8 @@ impl<K: Kernel> Core<K> {
         let due = barriers.request_due(&self.executor.journal, is_draining);
         if due.is_some_and(|at| at <= self.now.monotonic) {
             barriers.has_requested = true;
-            let peers = barriers.uncovered.peers;
-            if let Some(started) = self.shared.barrier.request(self.id, peers) {
+            let parts = barriers.uncovered(&self.executor.journal, self.placement);
+            if let Some(started) = self.shared.barrier.request(self.id, parts) {
                 self.draw_barrier(started);
             }
         }
@@ -171,9 +188,10 @@ impl<K: Kernel> Core<K> {
     }
 
     fn draw_barrier(&mut self, barrier: Started) {
+        let cut = barrier.has_cut.then(|| WalCut::new(self.placement));
         // This core's own message goes through the mesh too, for its place in the order.
         for core in barrier.cores.iter() {
-            let message = CoreMessage::Barrier(BarrierStep::Draw(barrier.number));
+            let message = CoreMessage::Barrier(BarrierStep::Draw(cut.clone()));
             self.mesh.send(core, Channel::REQUESTS, message);
         }
     }
@@ -181,13 +199,13 @@ impl<K: Kernel> Core<K> {
     pub(crate) fn on_barrier_step(&mut self, step: BarrierStep) {
         let placed = self.txn.barriers.placed;
         match step {
-            BarrierStep::Draw(_) => {
+            BarrierStep::Draw(cut) => {
                 // The `Safe` for the previous barrier may still be on the other channel. If that
                 // barrier was too narrow, this one replaces it.
                 if self.shared.barrier.is_complete(placed) {
                     self.complete_barrier();
                 }
-                self.schedule(ShardTask::Barrier);
+                self.schedule(ShardTask::Barrier(cut));
             }
             BarrierStep::Safe(number) if number == placed => self.complete_barrier(),
             // A `Safe` that the next `Draw` has overtaken.
@@ -196,12 +214,19 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Call when all earlier cross-shard writes, and no later ones, have executed on this shard.
-    pub(super) fn place_barrier(&mut self) {
+    pub(super) fn place_barrier(&mut self, cut: Option<&WalCut>) {
         let wal = &mut self.executor.journal;
-        let lsn = wal.place_barrier().unwrap_or_default();
-        wal.request_commit(lsn);
         let barriers = &mut self.txn.barriers;
-        let uncovered = std::mem::take(&mut barriers.uncovered);
+        let uncovered = std::mem::take(barriers.uncovered(wal, self.placement));
+        if let Some(cut) = cut {
+            wal.place_cut(self.id, cut);
+        }
+        // Recovery uses a cut only if all WALs reach it, also those that have nothing to commit.
+        let lsn = wal
+            .place_barrier()
+            .or(cut.map(|_| wal.last()))
+            .unwrap_or_default();
+        wal.request_commit(lsn);
         barriers.covered.merge(uncovered);
         let progress = &self.shared.barrier;
         let (scope, wider) = progress.note_placed(self.id, barriers.covered, self.placement);

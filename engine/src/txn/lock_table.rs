@@ -121,6 +121,8 @@ pub(crate) enum Reach {
     Script,
     /// A durability barrier, which does not use the shard.
     Barrier,
+    /// Both [`Reach::ReadsAll`] and [`Reach::Barrier`].
+    Cut,
 }
 
 impl KeyLocks {
@@ -263,6 +265,7 @@ impl KeyLocks {
             }),
             // A holder that only reads cannot change what this sees.
             Reach::ReadsAll => !self.writers.is_empty() || reserved.has_prompt_keys,
+            Reach::Cut => !self.writers.is_empty() || reserved.has_prompt_keys || reserved.part,
             Reach::Script => {
                 !self.holders.is_empty()
                     || reserved.has_prompt_keys
@@ -322,7 +325,7 @@ impl KeyLocks {
     fn reserve(&mut self, footprint: Footprint<'_>) {
         let reserved = &mut self.reserved;
         reserved.part |= footprint.logs_part;
-        reserved.barrier |= footprint.reach == Reach::Barrier;
+        reserved.barrier |= matches!(footprint.reach, Reach::Barrier | Reach::Cut);
         reserved.whole |= !matches!(footprint.reach, Reach::Keys | Reach::Barrier);
         // Behind a reservation of the whole shard, everything waits anyway.
         if !reserved.whole && !is_injected(Bug::WaitersOvertaken) {
@@ -459,10 +462,10 @@ mod tests {
     fn a_barrier_is_ordered_only_with_cross_shard_writes() {
         let mut locks = KeyLocks::default();
         locks.try_lock(txn(1), &keys("a")).unwrap();
-        assert!(!locks.conflicts(&ShardTask::Barrier.footprint()));
+        assert!(!locks.conflicts(&ShardTask::Barrier(None).footprint()));
         locks.enqueue(waiter(keys("a"), true));
-        assert!(locks.conflicts(&ShardTask::Barrier.footprint()));
-        locks.enqueue(ShardTask::Barrier);
+        assert!(locks.conflicts(&ShardTask::Barrier(None).footprint()));
+        locks.enqueue(ShardTask::Barrier(None));
         assert!(
             locks.conflicts(&waiter(keys("b"), true).footprint())
                 && !locks.conflicts(&waiter(keys("b"), false).footprint())

@@ -4,7 +4,8 @@
 //! sends each a [`Commit`] with its [`Work`].
 
 pub use crate::txn::lock_table::KeyLocks;
-pub use base::request::{DbKey, Request, TxnId};
+pub use base::mesh::core_set::CoreSet;
+use base::request::{DbKey, Request, TxnId};
 
 use crate::pubsub::tracking::KeysRead;
 use crate::txn::dependent::Excerpts;
@@ -146,6 +147,8 @@ pub struct Commit {
     pub cores: usize,
     /// Set if the WAL entry must be atomic with those of other cores.
     pub part: Option<PartTag>,
+    /// All participants, if replicas must get their writes together.
+    pub propagated_with: Option<CoreSet>,
     /// The operation's timestamp.
     pub now: u64,
     /// The participant's shard, if it was transferred.

@@ -25,6 +25,7 @@
 
 mod barrier;
 pub(crate) mod coordinator;
+pub mod cut;
 mod dependent;
 pub(crate) mod lock_table;
 pub mod locks;

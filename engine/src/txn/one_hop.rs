@@ -28,7 +28,8 @@ use crate::txn::multi::exec_abort;
 use crate::txn::shard_transfer::BUSY;
 use crate::txn::split::{SplitPlan, SplitReplies};
 use crate::txn::task::ShardTask;
-use base::request::{ReplyHandle, Request};
+use base::mesh::core_set::CoreSet;
+use base::request::{ReplyHandle, Request, TxnId};
 use base::slot_map::CoreId;
 use netio::{ConnId, Kernel};
 use persistence::wal::buffer::PartTag;
@@ -56,6 +57,8 @@ pub struct OneHopTxn {
     writers: Vec<CoreId>,
     /// Links the parts in the WALs, if several cores log one.
     tag: Option<PartTag>,
+    /// The transaction and its writers, if replicas must get their writes together.
+    propagated_with: Option<(TxnId, CoreSet)>,
     /// Orders the participants' pushes, if they can cause any.
     pushes: Option<Arc<PushGroup>>,
     /// When it was sent.
@@ -178,6 +181,7 @@ impl OneHopTxn {
             is_multi: false,
             writers: Vec::new(),
             tag: None,
+            propagated_with: None,
             pushes: None,
             now: 0,
             ordered_ms: OnceLock::new(),
@@ -264,6 +268,10 @@ impl<K: Kernel> Core<K> {
         } else {
             None
         };
+        txn.propagated_with = self
+            .replication
+            .joins_parts(&txn.writers)
+            .map(|cores| (txn_id, cores));
         txn.handle = handle;
         txn.is_multi = is_multi;
         txn.now = self.now_ms();

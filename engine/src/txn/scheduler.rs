@@ -99,7 +99,8 @@ impl<K: Kernel> Core<K> {
                 self.on_transaction(from, handle, &transaction)
             }
             ShardTask::Query(from, handle, query) => self.on_query(from, handle, &query),
-            ShardTask::Barrier => self.place_barrier(),
+            ShardTask::Barrier(cut) => self.place_barrier(cut.as_deref()),
+            ShardTask::Cut(cut) => self.place_cut(*cut),
             ShardTask::Replay(total) => self.apply_batches(total),
             ShardTask::Fence(token) => {
                 if self.moves.count_fence(token) && self.transfer.is_available() {

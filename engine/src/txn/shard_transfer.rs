@@ -208,6 +208,10 @@ impl ShardTransfer {
         self.is_transferred = true;
         executor.metrics.shard_transfers += 1;
         self.since = now.monotonic;
+        // The group of a suspended script continues in the same chunk.
+        if !executor.effects.is_in_group() {
+            executor.effects.begin_part();
+        }
         Box::new(TransferredShard {
             shard: Some(std::mem::replace(&mut executor.shard, placeholder_shard)),
             transcript,

@@ -4,6 +4,7 @@ use crate::exec::executor::Executor;
 use crate::exec::executor::read_through::{Needs, may_need_loads};
 use crate::mesh::scatter_gather::CoreQuery;
 use crate::replica_set::Member;
+use crate::txn::cut::Cut;
 use crate::txn::lock_table::{Footprint, Reach};
 use crate::txn::locks::{LockRequest, LockScope, ReadKind};
 use crate::txn::multi::{Transaction, is_script};
@@ -11,6 +12,7 @@ use crate::txn::one_hop::OneHopTxn;
 use crate::txn::shard_transfer::ShardTransfer;
 use base::request::{ForwardedRequest, ReplyHandle, Request};
 use base::slot_map::CoreId;
+use persistence::wal::cut::WalCut;
 use shards::command::{COMMANDS_BY_NUMBER, Flags, Spread, keys_of};
 use shards::{PartitionId, Shard, Slot};
 use std::ops::Range;
@@ -32,8 +34,9 @@ pub(crate) enum ShardTask {
     Transaction(CoreId, ReplyHandle, Box<Transaction>),
     /// A whole-keyspace read from the given core.
     Query(CoreId, ReplyHandle, Box<CoreQuery>),
-    /// A durability barrier.
-    Barrier,
+    /// A durability barrier, with its cut if it has one.
+    Barrier(Option<Arc<WalCut>>),
+    Cut(Box<Cut>),
     /// On a follower, replays this many batches in total.
     Replay(u64),
     /// A [`crate::moves::MoveMessage::Fence`].
@@ -49,7 +52,10 @@ impl ShardTask {
         }
         match self {
             // These have no client, and must not be lost.
-            ShardTask::Barrier | ShardTask::Replay(_) | ShardTask::Fence(_) => false,
+            ShardTask::Barrier(_)
+            | ShardTask::Cut(_)
+            | ShardTask::Replay(_)
+            | ShardTask::Fence(_) => false,
             // Busy but not transferred: a shutdown has aborted the script, and the shard will never
             // be usable again.
             _ if !transfer.is_transferred() => true,
@@ -90,7 +96,10 @@ impl ShardTask {
                 executor.shard.spills()
                     && member.replay_awaits_disk(*total, &executor.shard, partitions)
             }
-            ShardTask::Query(..) | ShardTask::Barrier | ShardTask::Fence(_) => false,
+            ShardTask::Query(..)
+            | ShardTask::Barrier(_)
+            | ShardTask::Cut(_)
+            | ShardTask::Fence(_) => false,
         }
     }
 
@@ -110,7 +119,10 @@ impl ShardTask {
                 CoreQuery::Pin(request) => slice::from_ref(request),
                 _ => &[],
             },
-            ShardTask::Barrier | ShardTask::Replay(_) | ShardTask::Fence(_) => &[],
+            ShardTask::Barrier(_)
+            | ShardTask::Cut(_)
+            | ShardTask::Replay(_)
+            | ShardTask::Fence(_) => &[],
         };
         Needs::of(requests)
     }
@@ -154,7 +166,8 @@ impl ShardTask {
                 client: Some((*from, handle.conn)),
                 ..Footprint::of(Reach::ReadsAll)
             },
-            ShardTask::Barrier => Footprint::of(Reach::Barrier),
+            ShardTask::Barrier(None) => Footprint::of(Reach::Barrier),
+            ShardTask::Barrier(Some(_)) | ShardTask::Cut(_) => Footprint::of(Reach::Cut),
             ShardTask::Replay(_) | ShardTask::Fence(_) => Footprint::of(Reach::WritesAll),
         }
     }

@@ -345,9 +345,9 @@ pub(crate) enum Inputs {
 /// How a write is propagated to replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Form {
-    /// Verbatim: the result does not depend on the previous value, or on its type.
+    /// Verbatim, on any number of keys.
     Verbatim,
-    /// Verbatim, if the replica has the previous value.
+    /// Verbatim if the command has one key, and otherwise as [`Form::Outcome`].
     Change,
     /// As the key's current expiry time.
     Deadline,

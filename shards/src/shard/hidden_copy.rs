@@ -113,6 +113,7 @@ impl Shard {
         };
         let scanned_from = replace(&mut self.scanned_from, NO_SCAN);
         let snapshot = self.snapshot.take();
+        let cuts = take(&mut self.cuts);
         let digests = take(&mut self.digests);
         let expiry_reports = take(self.expirer.reports_mut());
         let records_key_events = take(&mut self.records_key_events);
@@ -131,6 +132,7 @@ impl Shard {
         self.records_key_events = records_key_events;
         *self.expirer.reports_mut() = expiry_reports;
         self.digests = digests;
+        self.cuts = cuts;
         self.snapshot = snapshot;
         self.scanned_from = scanned_from;
         result

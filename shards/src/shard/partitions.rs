@@ -158,6 +158,7 @@ impl Shard {
     pub(crate) fn remove_partition(&mut self, partition: PartitionId) {
         self.end_fill_leases_in(partition);
         self.digest_before_replacing(|scanned, _| scanned == partition);
+        self.cuts_before_removing(partition);
         if self.snapshot_partition() == Some(partition) {
             self.snapshot_abort();
         }

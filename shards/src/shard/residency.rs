@@ -175,10 +175,12 @@ impl Shard {
             limits: &self.pack_limits,
         };
         let snapshot = self.snapshot.as_deref();
+        let cuts = &self.cuts;
         let indexing = &self.indexing;
         let must_stay = |db, record: Record<'_>| {
             let is_large_hash = record.tag() == Tag::large(Kind::Hash);
             snapshot.is_some_and(|scan| scan.is_slicing(db, record.key()))
+                || cuts.is_slicing(db, record.key())
                 || (is_large_hash && indexing.uses_addresses_of(db, record.key()))
         };
         let selection = Selection {

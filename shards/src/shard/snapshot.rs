@@ -10,6 +10,8 @@
 //!
 //! A cold value is queued while it is read from the disk, and stays cold. An incremental scan emits
 //! its location instead, if it can.
+//!
+//! The scans of all partitions can also begin together; see [`super::cut`].
 
 use super::Shard;
 use super::digest::DigestScan;
@@ -65,6 +67,8 @@ pub(super) struct SnapshotScan {
     digest: u64,
     is_invalidated: bool,
     is_incremental: bool,
+    /// Databases from which nothing, or nothing more, is emitted.
+    skipped: Vec<Db>,
 }
 
 /// A long record that is being emitted in slices.
@@ -155,6 +159,47 @@ impl QueuedCollection {
 }
 
 impl SnapshotScan {
+    pub(super) fn new(partition: PartitionId, clock_ms: u64, is_incremental: bool) -> SnapshotScan {
+        SnapshotScan {
+            partition,
+            clock_ms,
+            db: 0,
+            hash: 0,
+            changed: BTreeMap::new(),
+            changed_bytes: 0,
+            out: Vec::new(),
+            long: VecDeque::new(),
+            collections: VecDeque::new(),
+            cold: VecDeque::new(),
+            awaits_disk: false,
+            count: 0,
+            digest: 0,
+            is_invalidated: false,
+            is_incremental,
+            skipped: Vec::new(),
+        }
+    }
+
+    pub(super) fn is_incremental(&self) -> bool {
+        self.is_incremental
+    }
+
+    pub(super) fn awaits_disk(&self) -> bool {
+        self.awaits_disk
+    }
+
+    /// The items that commands have emitted since the last step.
+    pub(super) fn early_items(&mut self) -> &mut Vec<u8> {
+        &mut self.out
+    }
+
+    /// Roughly the data that has changed since the scan began and is not yet written out.
+    pub(super) fn memory_bytes(&self, larges: &Larges) -> usize {
+        let collections = self.collections.iter();
+        let saved_bytes = collections.map(|collection| larges.snapshot_saved_bytes(collection.id));
+        self.changed_bytes + self.out.capacity() + saved_bytes.sum::<usize>()
+    }
+
     /// Whether it is emitting this key's record in slices, for which that must stay in memory.
     pub(super) fn is_slicing(&self, db: Db, key: &[u8]) -> bool {
         self.long
@@ -219,6 +264,10 @@ impl SnapshotScan {
             return true; // Expired, so nothing is emitted.
         }
         let id = LargeId::of(record);
+        // A collection has one cursor, and another scan is using it.
+        if shard.larges.is_in_snapshot(id) {
+            return false;
+        }
         let Some(total) = shard.larges.begin_snapshot(id) else {
             return false;
         };
@@ -369,7 +418,10 @@ impl SnapshotScan {
                 break;
             };
             let db = Db(self.db);
-            let next = keyspace.table(self.partition).and_then(|table| {
+            let table = keyspace
+                .table(self.partition)
+                .filter(|_| !self.skipped.contains(&db));
+            let next = table.and_then(|table| {
                 table.visit_range(self.hash, &mut |entry| {
                     shard.heap.prefetch(entry.handle);
                     entries.push((db, entry));
@@ -417,8 +469,134 @@ impl SnapshotScan {
         (entries.len(), usize::from(self.db) == shard.dbs.len())
     }
 
+    /// See [`Shard::snapshot_step`].
+    pub(super) fn step(
+        &mut self,
+        shard: &mut Shard,
+        records: usize,
+        bytes: usize,
+        out: &mut Vec<u8>,
+    ) -> Step {
+        out.append(&mut self.out);
+        // A step writes to the caller's buffer. Items emitted between steps wait in the scan's own.
+        std::mem::swap(&mut self.out, out);
+        let from = self.out.len();
+        let mut left = records.max(1);
+        self.awaits_disk = false;
+        let is_done = loop {
+            if !self.long.is_empty() {
+                self.step_long(shard, SLICE_BYTES);
+            } else if !self.collections.is_empty() {
+                let budget = Budget {
+                    len: left,
+                    bytes: bytes.saturating_sub(self.out.len() - from),
+                };
+                left = left.saturating_sub(self.step_collection(shard, budget).max(1));
+            } else if self.step_cold(shard) {
+                left -= 1;
+            } else if self.cold.len() >= COLD_AHEAD
+                || (!self.cold.is_empty() && usize::from(self.db) == shard.dbs.len())
+            {
+                self.awaits_disk = true;
+                break false;
+            } else {
+                let (seen, is_end) = self.step_entries(shard, left.min(ENTRIES_AHEAD));
+                left = left.saturating_sub(seen.max(1));
+                if is_end
+                    && self.long.is_empty()
+                    && self.collections.is_empty()
+                    && self.cold.is_empty()
+                {
+                    break true;
+                }
+            }
+            if left == 0 || self.out.len() - from >= bytes {
+                break false;
+            }
+        };
+        std::mem::swap(&mut self.out, out);
+        match is_done {
+            true => Step::Done {
+                count: self.count,
+                digest: self.digest,
+            },
+            false => Step::More,
+        }
+    }
+
+    /// See [`Shard::before_write`].
+    pub(super) fn before_write(
+        &mut self,
+        shard: &mut Shard,
+        db: Db,
+        key: &Key<'_>,
+        old: Option<Handle>,
+    ) {
+        if self.skipped.contains(&db) {
+            return;
+        }
+        let hash = key.hash;
+        let key = key.bytes;
+        if (db.0, hash) < (self.db, self.hash) {
+            if let Some(index) = self
+                .long
+                .iter()
+                .position(|long| long.db == db && *long.key == *key)
+            {
+                self.finish_long(shard, index);
+            } else if let Some(index) = self
+                .cold
+                .iter()
+                .position(|cold| cold.0 == db && *cold.1 == *key)
+            {
+                self.cold.remove(index);
+                if let Some(old) = old {
+                    self.emit_whole(shard, db, old);
+                }
+            }
+        } else if !self.has_changed(db.0, key) {
+            if let Some(old) = old
+                && !self.begin_collection(shard, db, old)
+            {
+                self.emit_whole(shard, db, old);
+            }
+            self.changed.entry(db.0).or_default().insert(key.into());
+            self.changed_bytes += key.len() + size_of::<Box<[u8]>>();
+        }
+    }
+
+    /// Emits the rest of a database at once, so that it can be replaced. Returns the memory that
+    /// this took, or `None` as soon as that exceeds `bytes_max`.
+    pub(super) fn finish_db(
+        &mut self,
+        shard: &mut Shard,
+        db: Db,
+        bytes_max: usize,
+    ) -> Option<usize> {
+        let from = self.out.len();
+        let mut next = Some(0);
+        while let Some(hash) = next {
+            let mut handles = Vec::new();
+            let table = shard.dbs[usize::from(db.0)].table(self.partition);
+            next = table
+                .and_then(|table| table.visit_range(hash, &mut |entry| handles.push(entry.handle)));
+            for handle in handles {
+                let key = shard.raw_record(handle).key().to_vec();
+                let key = shard.key(&key);
+                self.before_write(shard, db, &key, Some(handle));
+                if self.out.len() - from > bytes_max {
+                    return None;
+                }
+            }
+        }
+        if !self.skipped.contains(&db) {
+            self.skipped.push(db);
+        }
+        Some(self.out.len() - from)
+    }
+
     /// Ends the snapshots of the queued collections.
-    fn end_collections(&mut self, larges: &mut Larges, heap: &mut Heap) {
+    pub(super) fn end_collections(&mut self, larges: &mut Larges, heap: &mut Heap) {
         for collection in std::mem::take(&mut self.collections) {
             larges.end_snapshot(heap, collection.id);
         }
@@ -431,23 +609,7 @@ impl Shard {
     /// between steps. O(1).
     pub fn snapshot_begin(&mut self, partition: PartitionId, clock_ms: u64) {
         self.snapshot_abort();
-        self.snapshot = Some(Box::new(SnapshotScan {
-            partition,
-            clock_ms,
-            db: 0,
-            hash: 0,
-            changed: BTreeMap::new(),
-            changed_bytes: 0,
-            out: Vec::new(),
-            long: VecDeque::new(),
-            collections: VecDeque::new(),
-            cold: VecDeque::new(),
-            awaits_disk: false,
-            count: 0,
-            digest: 0,
-            is_invalidated: false,
-            is_incremental: false,
-        }));
+        self.snapshot = Some(Box::new(SnapshotScan::new(partition, clock_ms, false)));
         self.update_scanned_from();
     }
 
@@ -462,53 +624,19 @@ impl Shard {
             self.update_scanned_from();
             return Step::Restart;
         }
-        out.append(&mut scan.out);
-        // A step writes to the caller's buffer. Items emitted between steps wait in the scan's own.
-        std::mem::swap(&mut scan.out, out);
-        let from = scan.out.len();
-        let mut left = records.max(1);
-        scan.awaits_disk = false;
-        let is_done = loop {
-            if !scan.long.is_empty() {
-                scan.step_long(self, SLICE_BYTES);
-            } else if !scan.collections.is_empty() {
-                let budget = Budget {
-                    len: left,
-                    bytes: bytes.saturating_sub(scan.out.len() - from),
-                };
-                left = left.saturating_sub(scan.step_collection(self, budget).max(1));
-            } else if scan.step_cold(self) {
-                left -= 1;
-            } else if scan.cold.len() >= COLD_AHEAD
-                || (!scan.cold.is_empty() && usize::from(scan.db) == self.dbs.len())
-            {
-                scan.awaits_disk = true;
-                break false;
-            } else {
-                let (seen, is_end) = scan.step_entries(self, left.min(ENTRIES_AHEAD));
-                left = left.saturating_sub(seen.max(1));
-                if is_end
-                    && scan.long.is_empty()
-                    && scan.collections.is_empty()
-                    && scan.cold.is_empty()
-                {
-                    break true;
-                }
-            }
-            if left == 0 || scan.out.len() - from >= bytes {
-                break false;
-            }
-        };
-        std::mem::swap(&mut scan.out, out);
-        if is_done {
-            self.update_scanned_from();
-            return Step::Done {
-                count: scan.count,
-                digest: scan.digest,
-            };
+        let step = scan.step(self, records, bytes, out);
+        match step {
+            Step::More => self.snapshot = Some(scan),
+            _ => self.update_scanned_from(),
         }
-        self.snapshot = Some(scan);
-        Step::More
+        step
+    }
+
+    /// Makes the scan that has just begun leave out these databases.
+    pub fn snapshot_skip(&mut self, dbs: Vec<Db>) {
+        if let Some(scan) = &mut self.snapshot {
+            scan.skipped = dbs;
+        }
     }
 
     /// Makes the scan that has just begun refer to the cold values in linked segments instead of
@@ -530,9 +658,8 @@ impl Shard {
         };
         let is_incremental = self.digests.is_empty()
             && self
-                .snapshot
-                .as_ref()
-                .is_some_and(|scan| scan.is_incremental);
+                .scans_of(key.partition())
+                .all(SnapshotScan::is_incremental);
         self.is_scanned(key.partition()) && !(is_incremental && is_linked())
     }
 
@@ -564,7 +691,15 @@ impl Shard {
 
     #[cold]
     fn has_scan_of(&self, partition: PartitionId) -> bool {
-        !self.digests.is_empty() || self.snapshot_partition() == Some(partition)
+        !self.digests.is_empty() || self.scans_of(partition).next().is_some()
+    }
+
+    fn scans_of(&self, partition: PartitionId) -> impl Iterator<Item = &SnapshotScan> {
+        let single = self
+            .snapshot
+            .as_deref()
+            .filter(|_| self.snapshot_partition() == Some(partition));
+        single.into_iter().chain(self.cuts.scans_of(partition))
     }
 
     /// The partition of the snapshot scan.
@@ -580,20 +715,16 @@ impl Shard {
             .digests
             .iter()
             .filter_map(DigestScan::first_partition)
-            .chain(self.snapshot_partition());
+            .chain(self.snapshot_partition())
+            .chain(self.cuts.first_partition());
         self.scanned_from = partitions.min().map_or(NO_SCAN, |partition| partition.0);
     }
 
-    /// Extra memory held by the current scan, roughly the data that has changed since it began and
-    /// is not yet written out.
+    /// Extra memory held by the current scan.
     pub fn snapshot_bytes(&self) -> usize {
-        let Some(scan) = &self.snapshot else { return 0 };
-        let snapshot_saved_bytes = scan
-            .collections
-            .iter()
-            .map(|collection| self.larges.snapshot_saved_bytes(collection.id))
-            .sum::<usize>();
-        scan.changed_bytes + scan.out.capacity() + snapshot_saved_bytes
+        self.snapshot
+            .as_ref()
+            .map_or(0, |scan| scan.memory_bytes(&self.larges))
     }
 
     /// Call before a key in a scanned partition changes, so that its old value is emitted first.
@@ -601,41 +732,14 @@ impl Shard {
     #[cold]
     pub(super) fn before_write(&mut self, db: Db, key: &Key<'_>, old: Option<Handle>) {
         self.digest_before_change(db, key, old);
-        let Some(mut scan) = self
-            .snapshot
-            .take_if(|scan| scan.partition == key.partition() && !scan.is_invalidated)
-        else {
-            return;
+        self.cuts_before_write(db, key, old);
+        let is_concerned = |scan: &mut Box<SnapshotScan>| {
+            scan.partition == key.partition() && !scan.is_invalidated
         };
-        let hash = key.hash;
-        let key = key.bytes;
-        if (db.0, hash) < (scan.db, scan.hash) {
-            if let Some(index) = scan
-                .long
-                .iter()
-                .position(|long| long.db == db && *long.key == *key)
-            {
-                scan.finish_long(self, index);
-            } else if let Some(index) = scan
-                .cold
-                .iter()
-                .position(|cold| cold.0 == db && *cold.1 == *key)
-            {
-                scan.cold.remove(index);
-                if let Some(old) = old {
-                    scan.emit_whole(self, db, old);
-                }
-            }
-        } else if !scan.has_changed(db.0, key) {
-            if let Some(old) = old
-                && !scan.begin_collection(self, db, old)
-            {
-                scan.emit_whole(self, db, old);
-            }
-            scan.changed.entry(db.0).or_default().insert(key.into());
-            scan.changed_bytes += key.len() + size_of::<Box<[u8]>>();
+        if let Some(mut scan) = self.snapshot.take_if(is_concerned) {
+            scan.before_write(self, db, key, old);
+            self.snapshot = Some(scan);
         }
-        self.snapshot = Some(scan);
     }
 
     /// Like [`Shard::before_write`], for a record that is about to be removed.
@@ -653,11 +757,12 @@ impl Shard {
             headroom.invalidate();
         }
         self.digest_before_replacing(|_, db| dbs.contains(&db));
+        self.cuts_before_replacing(dbs);
         let Some(scan) = &mut self.snapshot else {
             return;
         };
         let is_finished = |db: &Db| {
-            db.0 < scan.db
+            (db.0 < scan.db || scan.skipped.contains(db))
                 && scan.long.iter().all(|long| long.db != *db)
                 && scan.cold.iter().all(|cold| cold.0 != *db)
         };

@@ -55,6 +55,29 @@ pub enum Body<'a> {
         /// See [`crate::stores::Stores::effects`].
         effects: &'a [u8],
     },
+    /// Records a point of the request order: each core's last LSN before it. Changes no data.
+    Cut(Lsns<'a>),
+}
+
+/// An encoded list of one LSN per core.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Lsns<'a> {
+    bytes: &'a [u8],
+}
+
+impl<'a> Lsns<'a> {
+    /// Encodes `lsns` into `buffer` and borrows the result.
+    pub fn write(lsns: &[Lsn], buffer: &'a mut Vec<u8>) -> Lsns<'a> {
+        buffer.clear();
+        lsns.iter().for_each(|lsn| varint::put(lsn.0, buffer));
+        Lsns { bytes: buffer }
+    }
+
+    /// The LSNs, by core.
+    pub fn iter(&self) -> impl Iterator<Item = Lsn> + use<'a> {
+        let mut bytes = self.bytes;
+        std::iter::from_fn(move || varint::take(&mut bytes).map(Lsn))
+    }
 }
 
 /// How recovery treats a cross-shard command when one of its parts is missing.
@@ -189,6 +212,7 @@ const KIND_STORE: u8 = 2;
 const KIND_EVICT: u8 = 3;
 const KIND_TICK: u8 = 4;
 const KIND_STORE_CHANGE: u8 = 5;
+const KIND_CUT: u8 = 6;
 
 /// Appends one entry. `clock_base_ms` is the clock of the frame that will hold it.
 pub fn encode(entry: &Entry<'_>, clock_base_ms: u64, out: &mut Vec<u8>) {
@@ -198,6 +222,7 @@ pub fn encode(entry: &Entry<'_>, clock_base_ms: u64, out: &mut Vec<u8>) {
         Body::Evict { .. } => KIND_EVICT,
         Body::Tick => KIND_TICK,
         Body::StoreChange { .. } => KIND_STORE_CHANGE,
+        Body::Cut(_) => KIND_CUT,
     };
     let clock_offset = entry.clock_ms.wrapping_sub(clock_base_ms);
     let body_bytes = match &entry.body {
@@ -206,6 +231,7 @@ pub fn encode(entry: &Entry<'_>, clock_base_ms: u64, out: &mut Vec<u8>) {
         Body::Evict { key } => bytes_len(key),
         Body::Tick => 0,
         Body::StoreChange { name, effects } => bytes_len(name) + bytes_len(effects),
+        Body::Cut(lsns) => bytes_len(lsns.bytes),
     };
     let mut part_bytes = 0;
     if let Some(part) = &entry.part {
@@ -255,6 +281,7 @@ pub fn encode(entry: &Entry<'_>, clock_base_ms: u64, out: &mut Vec<u8>) {
             put_bytes(name, out);
             put_bytes(effects, out);
         }
+        Body::Cut(lsns) => put_bytes(lsns.bytes, out),
     }
 }
 
@@ -454,6 +481,9 @@ fn read(mut bytes: &[u8], clock_base_ms: u64) -> Option<Entry<'_>> {
             name: take_bytes(bytes)?,
             effects: take_bytes(bytes)?,
         },
+        KIND_CUT => Body::Cut(Lsns {
+            bytes: take_bytes(bytes)?,
+        }),
         _ => return None,
     };
     let entry = Entry {
@@ -483,6 +513,11 @@ fn read_part<'a>(bytes: &mut &'a [u8]) -> Option<Part<'a>> {
 impl Entry<'_> {
     /// The database of a tick for all partitions that marks an erasure.
     pub const ERASURE_DB: Db = Db(1);
+
+    /// Whether it changes no key, store or definition.
+    pub fn is_marker(&self) -> bool {
+        matches!(self.body, Body::Tick | Body::Cut(_))
+    }
 
     /// Whether the data that earlier entries deleted must leave the spill log.
     pub fn is_erasure(&self) -> bool {

@@ -74,12 +74,15 @@ impl FrameFlags {
     /// authentication tag.
     pub const ENCRYPTED: FrameFlags = FrameFlags(0x40);
 
+    /// After a crash, these entries count only up to the last complete [`super::Body::Cut`],
+    /// unless a later frame of entries lacks this flag or the WAL was closed.
+    pub const ORDERED: FrameFlags = FrameFlags(0x80);
     /// Never written. Set when reading a frame that uses a field unknown to this version.
     const NEWER: FrameFlags = FrameFlags(1 << 31);
 
     const KIND: u32 = 0xF;
-    const KNOWN: u32 =
-        FrameFlags::KIND | FrameFlags::LZ4.0 | FrameFlags::ZSTD.0 | FrameFlags::ENCRYPTED.0;
+    const ENCODING: u32 = FrameFlags::LZ4.0 | FrameFlags::ZSTD.0 | FrameFlags::ENCRYPTED.0;
+    const KNOWN: u32 = FrameFlags::KIND | FrameFlags::ENCODING | FrameFlags::ORDERED.0;
 
     /// The frame's type, or `None` if this version does not know it.
     pub fn kind(self) -> Option<FrameKind> {
@@ -95,7 +98,7 @@ impl FrameFlags {
 
     /// Whether the payload is neither compressed nor encrypted.
     pub fn is_plain(self) -> bool {
-        self.0 & !FrameFlags::KIND == 0
+        self.0 & !(FrameFlags::KIND | FrameFlags::ORDERED.0) == 0
     }
 
     /// The union of both sets of flags.

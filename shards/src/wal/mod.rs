@@ -20,7 +20,7 @@ pub(crate) use store::varint;
 
 pub use blocks::{Blocks, TakeBlock};
 pub use entry::{
-    Body, Cores, Entries, Entry, Part, PartMode, Words, appended, encode, encode_command,
+    Body, Cores, Entries, Entry, Lsns, Part, PartMode, Words, appended, encode, encode_command,
     end_group, entries,
 };
 pub use frame::{

@@ -301,6 +301,8 @@ pub const LOG_SEGMENT_BYTES_MIN: u64 = 64 * 1024;
 /// Maximum WAL segment size.
 pub const LOG_SEGMENT_BYTES_MAX: u64 = 4 << 30;
 
+const SNAPSHOT_INTERVAL_S_DEFAULT: u32 = 3600;
+
 impl Default for Settings {
     fn default() -> Settings {
         Settings {
@@ -380,7 +382,7 @@ impl Default for Settings {
             keys: Keyring::default(),
             encryption_key_file: None,
             snapshot_log_bytes: 1024 * MIB as u64,
-            snapshot_interval_s: 3600,
+            snapshot_interval_s: SNAPSHOT_INTERVAL_S_DEFAULT,
             save: String::new(),
             stops_writes_on_save_error: false,
             drain_delay_s: 0,
@@ -699,6 +701,16 @@ impl Settings {
         } else {
             policy
         }
+    }
+
+    /// Whether the user relies on periodic snapshots for data that has no WAL. The default interval
+    /// shows that only where they are the sole storage of a standalone server.
+    pub fn snapshots_unlogged_data(&self) -> bool {
+        let policy = self.durability_policy();
+        let is_chosen =
+            !self.save.is_empty() || self.snapshot_interval_s != SNAPSHOT_INTERVAL_S_DEFAULT;
+        let is_sole_storage = !policy.logs() && !self.is_async_group();
+        !policy.logs_all() && self.snapshot_interval_s > 0 && (is_chosen || is_sole_storage)
     }
 
     /// The policy of the WAL buffers. In an asynchronous group they log everything for the

@@ -103,7 +103,7 @@ impl Visitor for Replayer<'_> {
             let key = match entry.body {
                 Body::Command(words) => words.iter().nth(1),
                 Body::Store { key, .. } | Body::Evict { key } => Some(key),
-                Body::Tick | Body::StoreChange { .. } => None,
+                Body::Tick | Body::Cut(_) | Body::StoreChange { .. } => None,
             };
             if let Some(key) = key.map(|key| self.shard.key(key)) {
                 self.shard.prefetch_bucket(entry.db, key.slot, key.hash);

@@ -13,7 +13,7 @@ use config::keyring::Keyring;
 use replication::Batch;
 use shards::key::PARTITION_COUNT;
 use shards::wal::{
-    Body, Entry, FrameFlags, FrameSpec, Generation, GenerationManifest, Lsn, Manifest, NodeId,
+    Entry, FrameFlags, FrameSpec, Generation, GenerationManifest, Lsn, Manifest, NodeId,
     PARTITION_ALL, Plan, SEGMENT_HEADER_BYTES, SegmentHeader, SegmentKind, StreamId, encode,
     frame_bytes, frame_header,
 };
@@ -80,9 +80,8 @@ impl StandaloneWal {
                 } else {
                     entry.partition..entry.partition + 1
                 };
-                let has_effect = entry.body != Body::Tick
-                    || entry.partition != PARTITION_ALL
-                    || entry.is_erasure();
+                let has_effect =
+                    !entry.is_marker() || entry.partition != PARTITION_ALL || entry.is_erasure();
                 let mut partitions =
                     partitions.filter(|partition| has_effect && is_new_to(*partition));
                 let written =

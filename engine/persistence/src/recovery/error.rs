@@ -58,7 +58,7 @@ pub struct Loss {
 pub enum DamageKind {
     /// Cold data is unreadable, which only a dry run finds.
     ColdData,
-    /// A spill segment is damaged, and the WAL cannot replace it.
+    /// A snapshot or its spill segment is damaged, and the WAL may not be able to replace it.
     UnloggedData,
     /// A logged command fails on replay.
     FailedEntry,
@@ -73,8 +73,8 @@ impl DamageKind {
                 Some("restore a backup, or delete these keys and run BGREWRITEAOF")
             }
             DamageKind::UnloggedData => Some(
-                "the WAL lacks this snapshot's data, so restore the file, or remove its folder to \
-                 accept the loss",
+                "the WAL may lack this snapshot's data, so restore the file, or remove its folder \
+                 to accept the loss",
             ),
             DamageKind::FailedEntry => {
                 Some("`corewheel repair --skip` lets the server start without such entries")

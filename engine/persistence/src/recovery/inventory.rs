@@ -1,12 +1,13 @@
 //! Lists the data directory: its node ID, snapshots and WALs.
 
 use super::chunks::{read_front, read_whole};
-use super::error::{Loss, RecoveryError};
+use super::error::{DamageKind, Loss, RecoveryError};
 use super::plan::{History, Missing, RequiredStream};
 use crate::data_dir::{DataDir, UNFINISHED, is_log_file};
-use crate::snapshot::Unlogged;
+use crate::snapshot::{Coverage, Unlogged};
 use crate::task::TaskContext;
 use crate::wal::journal::{JOURNAL_NAME, JournalContents};
+use base::fault_injection::{Bug, is_injected};
 use netio::file::Listed;
 use netio::{FileFailure, FileRequest};
 use shards::key::PARTITION_COUNT;
@@ -15,6 +16,7 @@ use shards::wal::{
     NodeId, SEGMENT_HEADER_BYTES, SegmentHeader, SegmentKind, StreamId, opening_generation,
     segment_of, snapshot_file_core, snapshot_id,
 };
+use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -36,6 +38,9 @@ pub(crate) struct Inventory {
     pub(crate) snapshot_next: u64,
     /// A snapshot that cannot be used, and why.
     unusable: Option<RecoveryError>,
+    /// The snapshots that an older one and the WAL are not known to replace, each with the error
+    /// in its files' list, if there is one.
+    irreplaceable: BTreeMap<u64, Option<RecoveryError>>,
     /// Snapshots without a manifest. Deleted once recovery has shown that they are not needed.
     pub(crate) unfinished: Vec<u64>,
     /// The WAL segments and generation manifests.
@@ -89,6 +94,7 @@ impl Inventory {
             snapshots: Vec::new(),
             snapshot_next: 1,
             unusable: None,
+            irreplaceable: BTreeMap::new(),
             unfinished: Vec::new(),
             history: History::default(),
             journal: None,
@@ -176,17 +182,34 @@ impl Inventory {
         for id in ids.into_iter().rev() {
             self.snapshot_next = self.snapshot_next.max(id + 1);
             let files = ctx.list(&directory.snapshot(id)).await?;
-            if !files.iter().any(|file| file.name == MANIFEST_NAME) {
+            let has = |name: &str| files.iter().any(|file| file.name == name);
+            if !has(MANIFEST_NAME) {
                 self.unfinished.push(id);
+                if has(Coverage::Unlogged.file_name()) {
+                    let missing = RecoveryError::damaged(
+                        directory.root(),
+                        directory.manifest(id),
+                        0,
+                        "the file is missing",
+                    );
+                    self.irreplaceable.insert(id, Some(missing));
+                }
                 continue;
             }
-            match read_manifest(ctx, directory, self.node, id, &files).await {
-                Ok(manifest) => self.snapshots.push(manifest),
+            let rejection = match read_manifest(ctx, directory, self.node, id, &files).await {
+                Ok(manifest) => {
+                    self.snapshots.push(manifest);
+                    None
+                }
                 Err(rejection @ RecoveryError::Damaged(_)) => {
                     tracing::warn!("snapshot {id} cannot be used: {}", rejection.summary());
-                    self.unusable.get_or_insert(rejection);
+                    self.unusable.get_or_insert_with(|| rejection.clone());
+                    Some(rejection)
                 }
                 Err(other) => return Err(other),
+            };
+            if !has(Coverage::Logged.file_name()) && !is_injected(Bug::FallbackLosesUnloggedData) {
+                self.irreplaceable.insert(id, rejection);
             }
         }
         Ok(())
@@ -207,6 +230,7 @@ impl Inventory {
             RecoveryError::damaged(directory.root(), directory.manifest(*id), 0, why)
         };
         let cause = snapshot_error
+            .clone()
             .or_else(|| self.unusable.clone())
             .or_else(|| self.unfinished.first().map(manifest_missing));
         let missing = |needed: Result<RequiredStream, Missing>| match needed {
@@ -234,9 +258,21 @@ impl Inventory {
             .needed(base, self.generation)
             .into_iter()
             .map(missing);
-        needed
+        let needed = needed
             .collect::<Result<_, _>>()
-            .map_err(|found| cause.unwrap_or(found))
+            .map_err(|found| cause.unwrap_or(found))?;
+        let mut skipped = self
+            .irreplaceable
+            .range(base.map_or(0, |base| base.id + 1)..);
+        match skipped.next_back() {
+            None => Ok(needed),
+            Some((_, rejection)) => {
+                let error = rejection.clone().or(snapshot_error);
+                Err(error
+                    .expect("a snapshot is skipped for a reason")
+                    .with_kind(DamageKind::UnloggedData))
+            }
+        }
     }
 
     /// The parts of cross-shard writes that earlier generations dropped.
@@ -342,6 +378,7 @@ pub(crate) async fn delete_snapshot(
         let finished = name.strip_suffix(UNFINISHED);
         let name = finished.unwrap_or(name);
         finished == Some(MANIFEST_NAME)
+            || Coverage::of_file_name(name).is_some()
             || snapshot_file_core(name).is_some()
             || LinkedSegment::of_name(name).is_some()
     };
@@ -383,7 +420,6 @@ async fn find_node(
             );
             return Err(RecoveryError::Machine(reason));
         }
-        ctx.unlink(&directory.unlogged()).await?;
     }
     if listed
         .iter()

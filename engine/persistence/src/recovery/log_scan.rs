@@ -3,6 +3,7 @@
 
 use super::chunks::{Chunks, read_front};
 use super::error::{Loss, RecoveryError};
+use super::order::FoundCuts;
 use super::plan::RequiredStream;
 use crate::codec::{DecodeError, Decoder};
 use crate::data_dir::DataDir;
@@ -37,6 +38,9 @@ pub(crate) struct ScanResult {
     /// The torn tail, if any.
     pub(crate) torn: Option<Torn>,
     pub(crate) parts: Vec<FoundPart>,
+    pub(crate) cuts: FoundCuts,
+    /// The last entry that the snapshot was built upon.
+    pub(crate) durable: Lsn,
     /// The first entry that may have to be applied.
     pub(crate) replay_from: Lsn,
     /// The newest timestamp of any frame or entry.
@@ -130,6 +134,7 @@ impl Reader {
         let mut found = Found {
             needed,
             parts: Vec::new(),
+            cuts: FoundCuts::default(),
             clock_ms: 0,
             bytes: 0,
             error: None,
@@ -222,6 +227,8 @@ impl Reader {
             is_decided: needed.decided.is_some(),
             torn,
             parts: found.parts,
+            cuts: found.cuts,
+            durable: needed.durable,
             replay_from: needed.replay_from,
             clock_ms: found.clock_ms,
             bytes: found.bytes,
@@ -320,6 +327,7 @@ pub fn cut_text(room_bytes: u64) -> String {
 struct Found<'a> {
     needed: &'a RequiredStream,
     parts: Vec<FoundPart>,
+    cuts: FoundCuts,
     clock_ms: u64,
     bytes: u64,
     error: Option<DecodeError>,
@@ -329,6 +337,7 @@ impl Visitor for Found<'_> {
     fn frame(&mut self, frame: &FrameHeader) -> bool {
         self.clock_ms = self.clock_ms.max(frame.clock_ms);
         self.bytes += FRAME_HEADER_BYTES as u64 + u64::from(frame.stored_bytes);
+        self.cuts.note_frame(frame);
         true
     }
 
@@ -338,6 +347,9 @@ impl Visitor for Found<'_> {
         // If the WAL's end is already fixed, its cross-shard writes are not evaluated again.
         self.parts
             .extend(part.filter(|part| self.needed.decided.is_none() || part.is_gap()));
+        if self.needed.decided.is_none() {
+            self.cuts.note_entry(entry);
+        }
         Ok(())
     }
 

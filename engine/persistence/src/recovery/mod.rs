@@ -22,6 +22,7 @@ mod inventory;
 mod journal;
 mod log_scan;
 mod member;
+mod order;
 mod plan;
 mod replay;
 mod report;
@@ -53,6 +54,7 @@ use coordination::{Decision, Refused};
 use inventory::{Inventory, refuse_missing};
 use log_scan::{Reader, ScanResult, Torn};
 use netio::{Kernel, MonotonicNs};
+use order::OpenWal;
 use replay::ReplayScope;
 use shards::Db;
 use shards::wal::{
@@ -533,9 +535,15 @@ impl Decision {
             .filter(|_| !is_injected(Bug::HalfTransactionKept))
             .flat_map(|stream| stream.parts.iter().cloned())
             .collect();
+        let wals = open().map(|stream| OpenWal {
+            id: stream.id,
+            end: stream.end,
+            durable: stream.durable,
+            found: &stream.cuts,
+        });
         let plan = Plan::since(
             &starts,
-            open().map(|stream| (stream.id, stream.end)).collect(),
+            order::ends_at_cut(&wals.collect::<Vec<_>>()),
             &parts,
         );
         let mut ends: HashMap<StreamId, Lsn> =
@@ -585,14 +593,14 @@ impl Decision {
                 );
             }
             if end < stream.end {
-                let is_gap = stream
-                    .parts
-                    .iter()
-                    .any(|part| part.is_gap() && part.lsn == end);
-                let why = if is_gap {
-                    "the WAL had just been enabled, and the base snapshot was incomplete"
-                } else {
-                    "they follow an incomplete cross-shard command, so they were never committed"
+                let why = match stream.parts.iter().find(|part| part.lsn == end) {
+                    Some(part) if part.is_gap() => {
+                        "the WAL had just been enabled, and the base snapshot was incomplete"
+                    }
+                    Some(_) => {
+                        "they follow an incomplete cross-shard command, so they were never committed"
+                    }
+                    None => "they were not yet durable, and other shards may lack earlier writes",
                 };
                 tracing::warn!(
                     "{}: discarding entries {} to {}: {why}",

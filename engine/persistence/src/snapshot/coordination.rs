@@ -1,8 +1,9 @@
 //! Snapshot state shared by all cores: requests, progress and the last result.
 
-use super::final_save::FinalSave;
+use super::Coverage;
 use super::writer::Written;
 use base::slot_map::SlotMap;
+use config::durability::DurabilityPolicy;
 use config::settings::Settings;
 use shards::wal::{Generation, Lsn, Manifest, StreamId};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -21,6 +22,10 @@ pub struct Snapshots {
     wanted: AtomicBool,
     /// The requested snapshot is a WAL rewrite.
     rewrites: AtomicBool,
+    /// A client or a shutdown has asked for the requested snapshot.
+    is_save: AtomicBool,
+    /// See [`Snapshots::holds_unlogged_data`].
+    holds_unlogged_data: AtomicBool,
     /// The base snapshot needed after logging was enabled on existing data: its number, `u64::MAX`
     /// until it is requested, or 0 if none is needed.
     base: AtomicU64,
@@ -47,6 +52,10 @@ struct InProgress {
     id: u64,
     /// The snapshot is a WAL rewrite.
     rewrites: bool,
+    /// See [`Coverage::Unlogged`].
+    has_cut: bool,
+    /// Cores that wait for the cut.
+    ready_for_cut: u16,
     prepared: Vec<(StreamId, Lsn)>,
     written: Vec<Written>,
     failure: Option<String>,
@@ -58,7 +67,7 @@ struct InProgress {
     compacted: u16,
     /// The Raft log refers to the snapshot.
     is_recorded: bool,
-    /// An operator has cancelled it, which says nothing about the disk.
+    /// A command has cancelled it, which says nothing about the disk.
     is_withdrawn: bool,
 }
 
@@ -127,6 +136,15 @@ impl Snapshots {
     /// Requests a snapshot and returns its number, counted from 1 since startup. `None` if one is
     /// already requested or in progress, or there is no data directory.
     pub fn want(&self, rewrites: bool) -> Option<u64> {
+        self.request(rewrites, !rewrites)
+    }
+
+    /// Like [`Snapshots::want`], for a snapshot that nobody has asked for.
+    pub(super) fn want_automatic(&self) {
+        self.request(false, false);
+    }
+
+    fn request(&self, rewrites: bool, is_save: bool) -> Option<u64> {
         let coordination = self.coordination();
         if !coordination.open
             || coordination.current.is_some()
@@ -135,6 +153,7 @@ impl Snapshots {
             return None;
         }
         self.rewrites.store(rewrites, Ordering::Release);
+        self.is_save.store(is_save, Ordering::Release);
         self.wanted.store(true, Ordering::Release);
         Some(self.begun() + 1)
     }
@@ -151,6 +170,7 @@ impl Snapshots {
         if purpose == rewrites {
             return false;
         }
+        self.is_save.fetch_or(!rewrites, Ordering::AcqRel);
         if coordination.current.is_some() {
             self.rewrites.store(rewrites, Ordering::Release);
             self.wanted.store(true, Ordering::Release);
@@ -221,11 +241,65 @@ impl Snapshots {
         else {
             return false;
         };
-        save.is_withdrawn = true;
-        save.failure
-            .get_or_insert_with(|| "cancelled by BGSAVE CANCEL".to_owned());
-        self.cancelled.store(true, Ordering::Release);
+        self.withdraw_because(save, "cancelled by BGSAVE CANCEL");
         true
+    }
+
+    fn withdraw_because(&self, current: &mut InProgress, why: &str) {
+        current.is_withdrawn |= current.failure.is_none();
+        current.failure.get_or_insert_with(|| why.to_owned());
+        self.cancelled.store(true, Ordering::Release);
+    }
+
+    /// Fails the snapshot in progress, whose cut one core has lost.
+    pub(super) fn note_cut_lost(&self) {
+        if let Some(current) = &mut self.coordination().current {
+            self.withdraw_because(
+                current,
+                "a large database was flushed, swapped or moved meanwhile",
+            );
+        }
+    }
+
+    /// Call when a namespace gains or loses its WAL. A snapshot without a cut relies on that.
+    pub fn note_logging_changed(&self) {
+        let mut coordination = self.coordination();
+        if let Some(current) = coordination
+            .current
+            .as_mut()
+            .filter(|current| !current.has_cut)
+        {
+            self.withdraw_because(
+                current,
+                "the durability of a namespace was changed meanwhile",
+            );
+        }
+    }
+
+    /// Whether a start would load data into a namespace that has no WAL. That data is outdated
+    /// unless a shutdown saves it again.
+    pub(super) fn holds_unlogged_data(&self) -> bool {
+        self.holds_unlogged_data.load(Ordering::Acquire)
+    }
+
+    pub(super) fn note_unlogged_data(&self) {
+        self.holds_unlogged_data.store(true, Ordering::Release);
+    }
+
+    /// Whether the snapshot in progress has a cut.
+    pub(super) fn has_cut(&self) -> bool {
+        self.coordination()
+            .current
+            .as_ref()
+            .is_some_and(|current| current.has_cut)
+    }
+
+    /// Reports that one core waits for the cut. Returns whether it is the last.
+    pub(super) fn report_ready_for_cut(&self, placement: SlotMap) -> bool {
+        self.coordination().current.as_mut().is_some_and(|current| {
+            current.ready_for_cut += 1;
+            current.ready_for_cut == placement.core_count()
+        })
     }
 
     /// Asks for a snapshot so that the Raft log can be purged.
@@ -270,7 +344,8 @@ impl Snapshots {
     pub fn blocks_writes(&self, settings: &Settings) -> bool {
         settings.stops_writes_on_save_error
             && self.failed.load(Ordering::Acquire)
-            && FinalSave::is_needed(settings, self)
+            && !settings.is_async_group()
+            && (settings.snapshots_unlogged_data() || self.needs_base())
     }
 
     /// Whether a snapshot is in progress.
@@ -284,8 +359,13 @@ impl Snapshots {
     }
 
     /// Starts the requested snapshot, if any, and returns its ID. It is announced once its
-    /// directory exists.
-    pub(crate) fn begin(&self, now_ms: u64) -> Option<u64> {
+    /// directory exists. `policy` tells what the disk has a log of.
+    pub(crate) fn begin(
+        &self,
+        now_ms: u64,
+        policy: &DurabilityPolicy,
+        settings: &Settings,
+    ) -> Option<(u64, Coverage)> {
         if !self.wanted.load(Ordering::Acquire) {
             return None;
         }
@@ -293,14 +373,31 @@ impl Snapshots {
         self.wanted.store(false, Ordering::Release);
         let id = coordination.id_next;
         coordination.id_next += 1;
+        let rewrites = self.rewrites.load(Ordering::Acquire);
+        // Without a log to rewrite, that command can only mean a save.
+        let is_save = self.is_save.swap(false, Ordering::AcqRel) || (rewrites && !policy.logs());
+        // A snapshot that only shortens the WAL must not make a cache return after a crash.
+        let has_cut = !policy.logs_all()
+            && (is_save
+                || settings.is_async_group()
+                || settings.snapshots_unlogged_data()
+                || self.holds_unlogged_data());
         coordination.current = Some(InProgress {
             id,
-            rewrites: self.rewrites.load(Ordering::Acquire),
+            rewrites,
+            has_cut,
             ..InProgress::default()
         });
         coordination.progress.begun_ms = Some(now_ms);
         self.cancelled.store(false, Ordering::Release);
-        Some(id)
+        Some((
+            id,
+            if has_cut {
+                Coverage::Unlogged
+            } else {
+                Coverage::Logged
+            },
+        ))
     }
 
     /// Makes every core join the snapshot. Its directory must exist.
@@ -386,6 +483,8 @@ impl Snapshots {
             .clone();
         if let Some(current) = &mut coordination.current {
             current.floor = Some(floor.clone());
+            self.holds_unlogged_data
+                .fetch_or(current.has_cut, Ordering::AcqRel);
         }
         coordination.progress.saved_ms = manifest.created_ms;
         coordination.progress.count += 1;
@@ -436,18 +535,23 @@ impl Snapshots {
 mod tests {
     use super::*;
 
+    fn begin(snapshots: &Snapshots) -> Option<u64> {
+        let begun = snapshots.begin(0, &DurabilityPolicy::default(), &Settings::default());
+        begun.map(|(id, _)| id)
+    }
+
     #[test]
     fn a_withdrawn_save_is_no_disk_failure() {
         let snapshots = Snapshots::default();
         snapshots.open(&[], 1);
         assert!(!snapshots.withdraw());
         snapshots.want(false);
-        snapshots.begin(0);
+        begin(&snapshots);
         assert!(snapshots.withdraw() && snapshots.is_cancelled());
         snapshots.end(Some("cancelled".to_owned()), true, 0);
         assert!(!snapshots.failed.load(Ordering::Acquire));
         snapshots.want(true);
-        snapshots.begin(0);
+        begin(&snapshots);
         assert!(!snapshots.withdraw(), "a WAL rewrite goes on");
     }
 
@@ -466,15 +570,15 @@ mod tests {
             snapshots.want_next(rewrite),
             "the pending snapshot serves as both"
         );
-        assert_eq!(snapshots.begin(0), Some(1));
-        assert!(snapshots.begin(0).is_none());
+        assert_eq!(begin(&snapshots), Some(1));
+        assert!(begin(&snapshots).is_none());
         assert!(!snapshots.want_next(save) && snapshots.want(save).is_none());
         assert!(
             snapshots.want_next(rewrite) && snapshots.want_next(rewrite),
             "scheduled after the snapshot in progress"
         );
         snapshots.end(None, true, 0);
-        assert_eq!(snapshots.begin(0), Some(2));
+        assert_eq!(begin(&snapshots), Some(2));
         assert!(
             !snapshots.want_next(rewrite) && snapshots.want(rewrite).is_none(),
             "a rewrite is already in progress"

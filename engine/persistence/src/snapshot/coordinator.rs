@@ -1,6 +1,7 @@
 //! The snapshot coordinator on core 0: commits the cores' files with a manifest, applies retention
 //! and deletes obsolete files.
 
+use super::Coverage;
 use super::coordination::{CoreOutputs, RetainedSnapshot};
 use crate::data_dir::DataDir;
 use crate::recovery::delete_snapshot;
@@ -26,6 +27,7 @@ pub(super) struct Coordinator {
     pub(super) id: u64,
     pub(super) created_ms: u64,
     pub(super) keep: usize,
+    pub(super) coverage: Coverage,
 }
 
 impl Coordinator {
@@ -138,12 +140,14 @@ impl Coordinator {
                 all.segments.extend(links.segments);
                 all
             });
+        self.mark_if(Coverage::Logged).await?;
         self.ctx
             .write_file(
                 &self.directory.manifest(self.id),
                 &manifest.to_bytes_with(links.as_ref()),
             )
             .await?;
+        self.mark_if(Coverage::Unlogged).await?;
         self.ctx.sync_directory(&self.directory.snapshots()).await?;
         let dir = format!("snap/{}", snapshot_name(self.id));
         if let Some(raft) = self.server.data_log() {
@@ -160,6 +164,18 @@ impl Coordinator {
             raft.offer_snapshot(dir, self.created_ms);
         }
         Ok(manifest)
+    }
+
+    async fn mark_if(&self, coverage: Coverage) -> Result<(), FileFailure> {
+        // A member never falls back to an older snapshot.
+        if coverage != self.coverage || self.server.is_member() {
+            return Ok(());
+        }
+        let folder = self.directory.snapshot(self.id);
+        self.ctx
+            .create(&folder.join(coverage.file_name()), 0)
+            .await?;
+        self.ctx.sync_directory(&folder).await
     }
 
     /// Deletes the snapshots older than `floor`, and the files of generations before it.
@@ -222,7 +238,16 @@ impl Coordinator {
 
     /// Deletes the files of a failed snapshot. Any that remain are deleted at the next start.
     async fn undo(&self) {
-        if let Err(failure) = delete_snapshot(&self.ctx, &self.directory, self.id).await {
+        let folder = self.directory.snapshot(self.id);
+        let delete = async {
+            // In this order, or a start could take what is left for a damaged snapshot.
+            for name in [Coverage::Unlogged.file_name(), MANIFEST_NAME] {
+                self.ctx.unlink_if_present(&folder.join(name)).await?;
+                self.ctx.sync_directory(&folder).await?;
+            }
+            delete_snapshot(&self.ctx, &self.directory, self.id).await
+        };
+        if let Err(failure) = delete.await {
             tracing::warn!("cannot delete incomplete snapshot {}: {failure}", self.id);
         }
     }

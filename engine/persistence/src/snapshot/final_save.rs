@@ -54,17 +54,14 @@ pub enum SaveStep {
 }
 
 impl FinalSave {
-    /// Whether a plain shutdown saves first. Unlogged namespaces beside logged ones count as caches
-    /// unless `save` is set.
+    /// Whether a plain shutdown saves first: if the user relies on snapshots, or if the next start
+    /// would otherwise load outdated data.
     pub fn is_needed(settings: &Settings, snapshots: &Snapshots) -> bool {
-        let policy = settings.durability_policy();
-        let relies_on_snapshots = settings.snapshot_interval_s > 0
-            && !policy.logs_all()
-            && (!policy.logs() || !settings.save.is_empty());
-        // The other members of an asynchronous group keep the data, and must not wait for a save.
+        let has_outdated_data =
+            !settings.durability_policy().logs_all() && snapshots.holds_unlogged_data();
         settings.dir.is_some()
-            && !settings.is_async_group()
-            && (relies_on_snapshots || snapshots.needs_base())
+            && !settings.is_witness()
+            && (settings.snapshots_unlogged_data() || has_outdated_data || snapshots.needs_base())
     }
 
     fn attempt(&self) -> MutexGuard<'_, Option<Attempt>> {
@@ -83,6 +80,13 @@ impl FinalSave {
     /// Whether a save is in progress, or has succeeded and the server is about to stop.
     pub fn is_requested(&self) -> bool {
         self.attempt().is_some()
+    }
+
+    /// Makes the server stop after the save in progress, even if that fails.
+    pub fn force(&self) {
+        if let Some(attempt) = self.attempt().as_mut() {
+            attempt.after = AfterSave::ForceStop;
+        }
     }
 
     /// Fails the save in progress. Returns whether there was one.

@@ -1,4 +1,5 @@
-//! Forkless snapshots. Each partition is captured at one point in time while commands continue.
+//! Forkless snapshots. Each partition is captured at one point in time while commands continue. If
+//! no log can bring them to the same time, all are captured at one *cut* of the request order.
 //!
 //! Core 0 runs the [`coordinator`], each core runs a [`writer`] for its partitions, and they
 //! synchronize through [`coordination`]. A snapshot is valid once its files have been read back,
@@ -7,12 +8,18 @@
 
 mod coordination;
 mod coordinator;
+mod coverage;
 mod final_save;
+mod output;
 mod pace;
+mod save_request;
+mod section;
+mod spool;
 mod unlogged;
 mod writer;
 
 pub use coordination::{Progress, Snapshots};
+pub use coverage::Coverage;
 pub use final_save::SaveStep;
 pub use final_save::{AfterSave, FinalSave, SaveOutcome};
 pub use unlogged::Unlogged;
@@ -30,8 +37,13 @@ use coordination::RetainedSnapshot;
 use coordinator::Coordinator;
 use netio::{Kernel, MonotonicNs};
 use pace::Pace;
+use save_request::SaveRequest;
+use section::{CutSlot, Log, SectionHead};
+use shards::shard::CutUser;
 use shards::wal::{Lsn, StreamId};
-use shards::{Db, Shard};
+use shards::{Db, PartitionId, Shard};
+use std::collections::BTreeMap;
+use std::rc::Rc;
 use std::sync::Arc;
 use writer::{Ended, ShardSnapshot, Written};
 
@@ -52,6 +64,8 @@ pub struct Snapshotter {
     part: Option<Part>,
     /// The coordinator task. Core 0 only.
     coordinator: Option<Task<()>>,
+    /// That task makes a snapshot, and does not just maintain a small file.
+    is_saving: bool,
     /// Snapshots that this core has joined or skipped.
     seen: u64,
     tasks: u64,
@@ -75,8 +89,10 @@ pub struct Snapshotter {
     retry_next: MonotonicNs,
     /// Clients whose `SHUTDOWN` waits for the final save.
     stopping: Vec<(ReplyHandle, SaveOutcome)>,
-    /// Core 0 only: the policy in the `unlogged` file.
-    unlogged: Option<DurabilityPolicy>,
+    /// Core 0 only: the policy in the `unlogged` file, once this process has written or removed it.
+    unlogged: Option<Option<DurabilityPolicy>>,
+    /// Core 0 only.
+    save_request: SaveRequest,
 }
 
 /// One core's part of one snapshot.
@@ -86,6 +102,7 @@ struct Part {
     data_changes: u64,
     /// In a replica set, the last log index that the shard had at the start.
     start_index: u64,
+    cut: Option<Rc<CutSlot>>,
 }
 
 enum Stage {
@@ -114,6 +131,7 @@ impl Snapshotter {
             identity,
             part: None,
             coordinator: None,
+            is_saving: false,
             seen: 0,
             tasks: 0,
             poll_next: now,
@@ -129,6 +147,7 @@ impl Snapshotter {
             retry_next: now,
             stopping: Vec::new(),
             unlogged: None,
+            save_request: SaveRequest::default(),
         }
     }
 
@@ -149,10 +168,10 @@ impl Snapshotter {
     fn record_policy(&mut self, policy: &DurabilityPolicy, snapshots: &Snapshots) -> bool {
         let unlogged = (!policy.logs_all()).then_some(policy);
         // A WAL that has just been enabled is incomplete until its base snapshot exists.
-        if unlogged == self.unlogged.as_ref() || snapshots.needs_base() {
+        if Some(unlogged) == self.unlogged.as_ref().map(Option::as_ref) || snapshots.needs_base() {
             return false;
         }
-        self.unlogged = unlogged.cloned();
+        self.unlogged = Some(unlogged.cloned());
         let directory = self.directory.clone();
         self.coordinator = Some(self.task(FileOwner::Keeper, |ctx| {
             unlogged::record(ctx, directory, unlogged.cloned())
@@ -211,6 +230,7 @@ impl Snapshotter {
                 changes: shard.changes(),
                 data_changes: shard.data_changes(),
                 start_index,
+                cut: snapshots.has_cut().then(Rc::default),
             });
         }
         if let Some(part) = self.part.take() {
@@ -242,6 +262,74 @@ impl Snapshotter {
             .extract_if(.., |(_, number)| *number <= ended)
             .map(|(handle, _)| (handle, reply()))
             .collect()
+    }
+
+    /// Returns the snapshot's number once, if this core must now send its cut to all cores.
+    #[inline]
+    pub fn take_due_cut(&mut self) -> Option<u64> {
+        self.part
+            .as_ref()?
+            .cut
+            .as_ref()?
+            .is_due
+            .take()
+            .then_some(self.seen)
+    }
+
+    /// Starts this core's scans for snapshot `number`, unless that has ended. Call when all earlier
+    /// requests, and no later ones, have executed on this shard.
+    pub fn place_cut<K: Kernel>(
+        &mut self,
+        cx: &mut Context<'_, K, impl Server>,
+        wal: &Wal,
+        number: u64,
+    ) {
+        let Some(Part {
+            stage: Stage::Writing(_),
+            cut: Some(cut),
+            ..
+        }) = self.part.as_ref().filter(|_| self.seen == number)
+        else {
+            return;
+        };
+        let positions = wal.replicated().map(|log| log.positions.borrow());
+        let log = positions
+            .as_deref()
+            .map_or(Log::Wal(self.identity.generation), Log::Replicated);
+        let capture = |partition| {
+            let head = SectionHead::capture(
+                &mut cx.state,
+                PartitionId(partition),
+                log,
+                cx.now.wall.0,
+                &[],
+            )?;
+            Some((partition, head))
+        };
+        let heads: BTreeMap<u16, SectionHead> = cx
+            .placement
+            .partitions_of(cx.id)
+            .filter_map(capture)
+            .collect();
+        let scans = heads
+            .iter()
+            .map(|(partition, head)| (PartitionId(*partition), head.position.clock_ms));
+        cx.state.shard.begin_cut(CutUser::Snapshot, scans);
+        cut.heads.replace(Some(heads));
+    }
+
+    /// Call for namespaces that have no WAL from now on, and whose data so far is on the disk.
+    pub fn note_unlogged<K: Kernel>(&self, cx: &mut Context<'_, K, impl Server>, dbs: &[Db]) {
+        let shard = &*cx.state.shard;
+        let has_keys = dbs.iter().any(|db| shard.len(*db) > 0);
+        if has_keys
+            || shard
+                .stores()
+                .iter()
+                .any(|(id, _)| dbs.contains(&Db(id.db)))
+        {
+            cx.server.snapshots().note_unlogged_data();
+        }
     }
 
     /// Reports how many requests this core has received or run so far. A snapshot makes way for
@@ -292,7 +380,9 @@ impl Snapshotter {
                 .is_some()
             {
                 self.coordinator = None;
-                if cx.server.snapshots().progress().failure.is_some() {
+                if std::mem::take(&mut self.is_saving)
+                    && cx.server.snapshots().progress().failure.is_some()
+                {
                     self.retry_next = MonotonicNs(cx.now.monotonic.0 + RETRY_NS);
                 }
             }
@@ -307,9 +397,14 @@ impl Snapshotter {
         if self.record_policy(policy, cx.server.snapshots()) {
             return;
         }
-        let Some(id) = cx.server.snapshots().begin(cx.now.wall.0) else {
+        let Some((id, coverage)) =
+            cx.server
+                .snapshots()
+                .begin(cx.now.wall.0, policy, cx.state.settings)
+        else {
             return;
         };
+        self.is_saving = true;
         self.begun = cx.now.monotonic;
         self.log_bytes_begun = cx.server.wal_bytes();
         self.log_bytes_found = 0;
@@ -335,6 +430,7 @@ impl Snapshotter {
                 id,
                 created_ms,
                 keep,
+                coverage,
             }
             .make()
         }));
@@ -367,7 +463,7 @@ impl Snapshotter {
             Stage::Waiting if snapshots.all_prepared(cx.placement) => {
                 let directory = self.directory.clone();
                 let node = self.identity.node;
-                let core_count = cx.placement.core_count();
+                let placement = cx.placement;
                 let partitions = cx.placement.partitions_of(cx.id);
                 let id = snapshots.id()?;
                 let created_ms = cx.now.wall.0;
@@ -386,7 +482,7 @@ impl Snapshotter {
                         directory,
                         node,
                         stream,
-                        core_count,
+                        placement,
                         partitions,
                         id,
                         created_ms,
@@ -394,6 +490,7 @@ impl Snapshotter {
                         compression,
                         nonce_prefix,
                         positions: wal.replicated().map(|log| log.positions.clone()),
+                        cut: part.cut.clone(),
                     };
                     snapshot.write()
                 }))
@@ -408,11 +505,15 @@ impl Snapshotter {
                 None => Stage::Writing(task),
                 Some(Ok(written)) => Stage::Settling(written),
                 Some(Err(ended)) => {
-                    snapshots.give_up(if let Ended::Failed(why) = ended {
-                        Some(why)
-                    } else {
-                        None
-                    });
+                    writer::abort_scans(&mut cx.state);
+                    match ended {
+                        Ended::Failed(why) => snapshots.give_up(Some(why)),
+                        Ended::Cancelled => snapshots.give_up(None),
+                        Ended::CutLost => {
+                            snapshots.note_cut_lost();
+                            snapshots.give_up(None);
+                        }
+                    }
                     return None;
                 }
             },
@@ -507,10 +608,12 @@ impl Snapshotter {
         let by_size =
             has_log && settings.snapshot_log_bytes > 0 && logged >= settings.snapshot_log_bytes;
         let elapsed_s = now.since(self.begun) / 1_000_000_000;
-        // A witness's snapshot would be empty, and could be mistaken for a backup.
+        // A witness's snapshot would be empty, and could be mistaken for a backup. That of an
+        // asynchronous group would outlive later deletions, so the user must ask for it.
         let by_time = settings.snapshot_interval_s > 0
             && elapsed_s >= u64::from(settings.snapshot_interval_s)
-            && !settings.is_witness();
+            && !settings.is_witness()
+            && (has_log || settings.snapshots_unlogged_data());
         let snapshots = cx.server.snapshots();
         let is_urgent = (snapshots.take_compaction_request() && has_log)
             || snapshots.needs_base()
@@ -518,7 +621,7 @@ impl Snapshotter {
         if now >= self.retry_next
             && (((by_size || by_time) && cx.server.has_unsaved_changes()) || is_urgent)
         {
-            snapshots.want(false);
+            snapshots.want_automatic();
         }
         // The client that enabled logging may have disconnected before requesting the base
         // snapshot.
@@ -528,6 +631,11 @@ impl Snapshotter {
         self.base_missed = missed_since;
         if missed_since.is_some_and(|since| now.since(since) >= BASE_TIMEOUT_NS) {
             snapshots.want_base();
+        }
+        let has_unlogged_data = matches!(self.unlogged, Some(Some(_)));
+        if let Some(step) = self.save_request.advance(snapshots, has_unlogged_data, now) {
+            let directory = self.directory.clone();
+            self.coordinator = Some(self.task(FileOwner::Keeper, |ctx| step.run(ctx, directory)));
         }
     }
 

@@ -37,7 +37,7 @@ pub(super) async fn record(ctx: TaskContext, directory: DataDir, policy: Option<
             ctx.write_file(&path, format!("{} {policy}\n", ctx.now_ms()).as_bytes())
                 .await
         }
-        None => ctx.unlink(&path).await,
+        None => ctx.unlink_if_present(&path).await,
     };
     if let Err(error) = recorded {
         tracing::warn!("backups may misreport how recent they are: {error}");

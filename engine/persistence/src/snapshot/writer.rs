@@ -2,29 +2,32 @@
 //! verifies it.
 
 use super::Snapshots;
-use crate::codec::{DecodeError, Decoder, Encoder};
-use crate::data_dir::DataDir;
+use super::output::Output;
+use super::section::{CutSlot, Log, SectionHead, is_arriving};
+use super::spool::Spool;
+use crate::codec::{DecodeError, Decoder};
+use crate::data_dir::{DataDir, unfinished};
 use crate::recovery::Chunks;
 use crate::scan_lock::Scanner;
 use crate::server::{Server, ShardState};
 use crate::spill::{Linker, SpillLog};
-use crate::task::{Answer, Open, TaskContext};
-use crate::wal::replicated::{Position, Positions};
+use crate::task::TaskContext;
+use crate::wal::replicated::Positions;
+use base::slot_map::SlotMap;
 use config::compression::Compression;
 use config::keyring::Keyring;
-use netio::{Aligned, FileDone, FileFailure, FileRequest};
+use netio::FileFailure;
+use shards::shard::CutUser;
 use shards::snapshot::incremental::Item;
 use shards::snapshot::verifier::Verifier;
 use shards::snapshot::{SnapshotItem, Step};
-use shards::stores::{self, partition_of};
-use shards::system::SYSTEM_PARTITION;
 use shards::wal::{
-    Blocks, FeatureLevel, FrameFlags, FrameSpec, Links, LogError, Lsn, NodeId,
-    SEGMENT_HEADER_BYTES, Section, SegmentHeader, SegmentKind, StreamId, frame_bytes, frame_header,
+    Blocks, FeatureLevel, Links, LogError, Lsn, NodeId, SEGMENT_HEADER_BYTES, Section,
+    SegmentHeader, SegmentKind, StreamId,
 };
-use shards::{LIBRARIES_AT, PartitionId};
+use shards::{Db, PartitionId, stores};
 use std::cell::RefCell;
-use std::collections::VecDeque;
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::Path;
 use std::rc::Rc;
@@ -34,13 +37,8 @@ use std::sync::Arc;
 const STEP_RECORDS: usize = 128;
 const STEP_BYTES: usize = 64 * 1024;
 
-/// Bytes of items after which a block is closed. A single record may be larger. A block is
-/// compressed, and later verified, within one iteration, so its size bounds the delay that clients
-/// see.
-const BLOCK_BYTES_TARGET: usize = 64 * 1024;
-
-/// Maximum block writes in flight. More would only use memory.
-const BLOCKS_AHEAD: usize = 8;
+/// The old values of a later partition go to the spool once they have this size.
+const SPOOL_BYTES_MIN: usize = 16 * 1024;
 
 /// Bytes verified per event-loop iteration.
 const VERIFY_BYTES: usize = 8 * 1024;
@@ -53,7 +51,7 @@ pub(super) struct ShardSnapshot {
     pub(super) node: NodeId,
     /// The WAL that continues this snapshot.
     pub(super) stream: StreamId,
-    pub(super) core_count: u16,
+    pub(super) placement: SlotMap,
     pub(super) partitions: Range<u16>,
     pub(super) id: u64,
     pub(super) created_ms: u64,
@@ -63,6 +61,16 @@ pub(super) struct ShardSnapshot {
     pub(super) nonce_prefix: u32,
     /// In a replica set, sections record positions in the Raft log.
     pub(super) positions: Option<Rc<RefCell<Positions>>>,
+    /// Set if all sections must be as of one time.
+    pub(super) cut: Option<Rc<CutSlot>>,
+}
+
+/// Which of the shard's scans has a section's records.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Scan {
+    /// The one that snapshots, moves and followers take in turns.
+    Shared,
+    Cut,
 }
 
 /// A file that is durable and was read back.
@@ -87,6 +95,8 @@ pub(crate) struct Written {
 pub(super) enum Ended {
     /// Another core failed.
     Cancelled,
+    /// The data was replaced while its cut was needed.
+    CutLost,
     Failed(String),
 }
 
@@ -96,34 +106,31 @@ impl From<FileFailure> for Ended {
     }
 }
 
-/// A buffered writer of snapshot blocks.
-struct Output {
-    ctx: TaskContext,
-    open: Open,
-    seed: u32,
-    seal: Encoder,
-    compression: Compression,
-    /// The next block's offset and number.
-    at: u64,
-    number: u64,
-    items: Vec<u8>,
-    in_flight: VecDeque<Answer>,
-    spare: Vec<Aligned>,
-}
-
 impl ShardSnapshot {
     /// Writes and verifies the file.
     pub(super) async fn write(self) -> Result<Written, Ended> {
         let path = self.directory.snapshot_file(self.id, self.stream.core);
         let mut linker = self.linker().await;
-        let mut output = self.create(&path, linker.is_some()).await?;
+        let (mut output, _) = self
+            .create(&path, linker.is_some(), self.nonce_prefix)
+            .await?;
+        // Before the cut, so that its old values can refer to the linked segments.
+        self.link(&mut linker, &mut output).await;
+        let mut heads = self.await_cut().await?;
+        let mut spool = None;
         let mut sections = Vec::new();
         for partition in self.partitions.clone() {
-            while let Some(linker) = &mut linker
-                && linker.link_next(&mut output.items).await
-                && !self.snapshots().is_cancelled()
-            {}
-            sections.push(self.write_section(partition, &mut output).await?);
+            self.link(&mut linker, &mut output).await;
+            sections.push(match heads.remove(&partition) {
+                Some(head) => self
+                    .write_section(partition, head, Scan::Cut, &mut output, &mut spool)
+                    .await?
+                    .ok_or(Ended::CutLost)?,
+                None => self.write_own_section(partition, &mut output).await?,
+            });
+        }
+        if let Some(spool) = spool {
+            spool.delete().await?;
         }
         SnapshotItem::End {
             sections: sections.len() as u16,
@@ -136,17 +143,10 @@ impl ShardSnapshot {
             .await;
         self.verify(&path, bytes, &mut linker).await?;
         let links = match &mut linker {
-            Some(linker) => {
-                let logs_all = self.server.is_member()
-                    || self
-                        .ctx
-                        .with_shard(|state| state.wal_buffer.durability_policy().logs_all())
-                        .await;
-                Some(Links {
-                    has_unlogged_data: !logs_all,
-                    ..linker.finish().await?
-                })
-            }
+            Some(linker) => Some(Links {
+                has_unlogged_data: self.cut.is_some() && !self.server.is_member(),
+                ..linker.finish().await?
+            }),
             None => None,
         };
         let clock_ms = sections
@@ -189,176 +189,85 @@ impl ShardSnapshot {
         ))
     }
 
-    async fn create(&self, path: &Path, is_incremental: bool) -> Result<Output, FileFailure> {
+    async fn link(&self, linker: &mut Option<Linker>, output: &mut Output) {
+        while let Some(linker) = linker
+            && linker.link_next(&mut output.items).await
+            && !self.snapshots().is_cancelled()
+        {}
+    }
+
+    async fn create(
+        &self,
+        path: &Path,
+        is_incremental: bool,
+        nonce_prefix: u32,
+    ) -> Result<(Output, SegmentHeader), FileFailure> {
         let open = self.ctx.create(path, 0).await?;
         let header = SegmentHeader {
             kind: SegmentKind::Snapshot,
             node: self.node,
             stream: self.stream,
-            core_count: self.core_count,
+            core_count: self.placement.core_count(),
             partitions: self.partitions.clone(),
             seq: self.id,
             created_ms: self.created_ms,
             align_bytes: open.traits.align_bytes,
             key_number: self.keys.newest().unwrap_or(0),
-            nonce_prefix: self.nonce_prefix,
+            nonce_prefix,
             room_bytes: 0,
         };
-        let mut buffer = Aligned::with_capacity(SEGMENT_HEADER_BYTES);
-        buffer.extend_from_slice(&if is_incremental {
-            header.to_bytes_at(FeatureLevel::V5)
-        } else {
-            header.to_bytes()
-        });
-        self.ctx
-            .ask(FileRequest::Write {
-                file: open.file,
-                at: 0,
-                buffer,
-                sync: false,
-            })
-            .await?;
-        Ok(Output {
-            ctx: self.ctx.clone(),
+        let block = match is_incremental {
+            true => header.to_bytes_at(FeatureLevel::V5),
+            false => header.to_bytes(),
+        };
+        let output = Output::create(
+            &self.ctx,
             open,
-            seed: header.seed(),
-            seal: Encoder::of(&header, &self.keys).expect("the keyring has its newest key"),
-            compression: self.compression,
-            at: SEGMENT_HEADER_BYTES as u64,
-            number: 0,
-            items: Vec::new(),
-            in_flight: VecDeque::new(),
-            spare: Vec::new(),
-        })
+            &header,
+            &block,
+            &self.keys,
+            self.compression,
+        )
+        .await?;
+        Ok((output, header))
     }
 
-    /// Writes a point-in-time copy of one partition, taken between two iterations. Restarts if it
-    /// is flushed or swapped meanwhile.
-    async fn write_section(&self, partition: u16, output: &mut Output) -> Result<Section, Ended> {
+    async fn create_spool(&self) -> Result<Spool, FileFailure> {
+        let path = unfinished(&self.directory.snapshot_file(self.id, self.stream.core));
+        // The snapshot's file has blocks at the same offsets, and must not share their nonces.
+        let (output, header) = self.create(&path, false, !self.nonce_prefix).await?;
+        let decoder =
+            Decoder::of(&header, &self.keys).expect("the file was written with this keyring");
+        Spool::new(&self.ctx, path, output, header.seed(), decoder).await
+    }
+
+    /// The sections whose scans have begun at the cut, if the snapshot has one.
+    async fn await_cut(&self) -> Result<BTreeMap<u16, SectionHead>, Ended> {
+        let Some(cut) = &self.cut else {
+            return Ok(BTreeMap::new());
+        };
+        cut.is_due
+            .set(self.snapshots().report_ready_for_cut(self.placement));
+        let placed = || match self.snapshots().is_cancelled() {
+            true => Some(Err(Ended::Cancelled)),
+            false => cut.heads.take().map(Ok),
+        };
+        self.ctx.until(placed).await
+    }
+
+    /// Writes a partition as of a time of its own. Restarts if it is flushed or swapped meanwhile.
+    async fn write_own_section(
+        &self,
+        partition: u16,
+        output: &mut Output,
+    ) -> Result<Section, Ended> {
         loop {
-            let clock_ms = self.ctx.now_ms();
-            let generation = self.stream.generation;
-            let positions = self.positions.clone();
-            let begun = self
-                .ctx
-                .with_shard(move |state| {
-                    if positions.is_none() {
-                        // Restored from a backup that was taken during a move.
-                        state.shard.discard_import(PartitionId(partition));
-                    } else if state
-                        .shard
-                        .partitions()
-                        .importing()
-                        .any(|importing| importing.0 == partition)
-                    {
-                        state.scan_lock.leave(Scanner::Snapshot);
-                        return None;
-                    }
-                    let may = state.scan_lock.enter(Scanner::Snapshot);
-                    may.then(|| {
-                        let position = match positions {
-                            Some(positions) => positions.borrow().begin_section(
-                                partition,
-                                state.wal_buffer,
-                                clock_ms,
-                            ),
-                            None => Position {
-                                next: (generation, Lsn(state.wal_buffer.last().0 + 1)),
-                                clock_ms,
-                            },
-                        };
-                        state
-                            .shard
-                            .snapshot_begin(PartitionId(partition), position.clock_ms);
-                        // This has no effect while no segment is linked.
-                        state.shard.snapshot_set_incremental();
-                        let libraries = (PartitionId(partition) == LIBRARIES_AT)
-                            .then(|| state.shard.libraries().clone());
-                        let system = (PartitionId(partition) == SYSTEM_PARTITION)
-                            .then(|| state.shard.system_records().clone());
-                        let stores = state
-                            .shard
-                            .stores()
-                            .snapshot(|id| partition_of(id).0 == partition);
-                        let ownership = state.shard.partitions().ownership(PartitionId(partition));
-                        (
-                            position,
-                            libraries.unwrap_or_default(),
-                            system.unwrap_or_default(),
-                            stores,
-                            ownership,
-                        )
-                    })
-                })
-                .await;
-            let Some((
-                Position {
-                    next: as_of,
-                    clock_ms,
-                },
-                libraries,
-                system,
-                stores,
-                ownership,
-            )) = begun
-            else {
-                // Another scan is in progress, or the partition is arriving from another group.
-                if self.snapshots().is_cancelled() {
-                    self.ctx
-                        .with_shard(|state| state.scan_lock.leave(Scanner::Snapshot))
-                        .await;
-                    return Err(Ended::Cancelled);
-                }
-                // A rate-limited move can take minutes, so a member sleeps between attempts.
-                if self.positions.is_some() {
-                    self.ctx.sleep().await;
-                }
-                self.ctx.yield_now().await;
-                continue;
-            };
-            let at = output.at;
-            SnapshotItem::SectionStart {
-                partition,
-                as_of,
-                clock_ms,
-            }
-            .encode(&mut output.items);
-            if let Some(ownership) = ownership {
-                SnapshotItem::Ownership(ownership).encode(&mut output.items);
-            }
-            let system = system
-                .iter()
-                .map(|(name, value)| SnapshotItem::System { name, value });
-            for item in system.chain(
-                libraries
-                    .iter()
-                    .map(|(name, code)| SnapshotItem::Library { name, code }),
-            ) {
-                item.encode(&mut output.items);
-                if output.items.len() >= BLOCK_BYTES_TARGET
-                    && let Err(failure) = output.seal().await
-                {
-                    self.abort().await;
-                    return Err(failure.into());
-                }
-            }
-            if let Some((count, digest)) = self.write_records(output).await? {
-                self.write_stores(stores, output).await?;
-                SnapshotItem::SectionEnd {
-                    partition,
-                    count,
-                    digest,
-                }
-                .encode(&mut output.items);
-                return Ok(Section {
-                    partition,
-                    as_of,
-                    clock_ms,
-                    file: self.stream.core,
-                    at,
-                    count,
-                    digest,
-                });
+            let head = self.begin_own_scan(PartitionId(partition)).await?;
+            let written = self
+                .write_section(partition, head, Scan::Shared, output, &mut None)
+                .await?;
+            if let Some(section) = written {
+                return Ok(section);
             }
             SnapshotItem::Void { partition }.encode(&mut output.items);
             // A section is identified by its block's offset, so the restarted one must begin in a
@@ -367,51 +276,168 @@ impl ShardSnapshot {
         }
     }
 
-    /// Writes the records of the current scan. Returns their count and digest, or `None` if the
-    /// scan must restart.
-    async fn write_records(&self, output: &mut Output) -> Result<Option<(u64, u64)>, Ended> {
+    /// Waits while another scan is in progress, or the partition is arriving from another group.
+    async fn begin_own_scan(&self, partition: PartitionId) -> Result<SectionHead, Ended> {
         loop {
+            let clock_ms = self.ctx.now_ms();
+            let generation = self.stream.generation;
+            let positions = self.positions.clone();
+            let begin = move |state: &mut ShardState<'_>| {
+                let positions = positions.as_deref().map(RefCell::borrow);
+                if positions.is_some() && is_arriving(state, partition) {
+                    state.scan_lock.leave(Scanner::Snapshot);
+                    return None;
+                }
+                if !state.scan_lock.enter(Scanner::Snapshot) {
+                    return None;
+                }
+                let log = positions
+                    .as_deref()
+                    .map_or(Log::Wal(generation), Log::Replicated);
+                // No replay could bring them to the same time as the rest.
+                let policy = state.wal_buffer.durability_policy();
+                let unlogged: Vec<Db> = policy.unlogged(state.shard.db_count()).collect();
+                let head = SectionHead::capture(state, partition, log, clock_ms, &unlogged)?;
+                state
+                    .shard
+                    .snapshot_begin(partition, head.position.clock_ms);
+                state.shard.snapshot_skip(unlogged);
+                // This has no effect while no segment is linked.
+                state.shard.snapshot_set_incremental();
+                Some(head)
+            };
+            if let Some(head) = self.ctx.with_shard(begin).await {
+                return Ok(head);
+            }
             if self.snapshots().is_cancelled() {
-                self.abort().await;
                 return Err(Ended::Cancelled);
             }
-            let mut items = std::mem::take(&mut output.items);
-            let (items, step, awaits_disk) = self
-                .ctx
-                .with_shard(move |state| {
-                    let step = state
-                        .shard
-                        .snapshot_step(STEP_RECORDS, STEP_BYTES, &mut items);
-                    (items, step, state.shard.snapshot_awaits_disk())
-                })
-                .await;
-            output.items = items;
-            let sealed = if output.items.len() >= BLOCK_BYTES_TARGET {
-                output.seal().await
-            } else {
-                Ok(())
-            };
-            if let Err(failure) = sealed {
-                self.abort().await;
-                return Err(failure.into());
+            // A rate-limited move can take minutes, so a member sleeps between attempts.
+            if self.positions.is_some() {
+                self.ctx.sleep().await;
             }
+            self.ctx.yield_now().await;
+        }
+    }
+
+    /// Writes a section whose scan has begun. Returns `None` if the scan was invalidated.
+    async fn write_section(
+        &self,
+        partition: u16,
+        head: SectionHead,
+        scan: Scan,
+        output: &mut Output,
+        spool: &mut Option<Spool>,
+    ) -> Result<Option<Section>, Ended> {
+        let (as_of, clock_ms) = (head.position.next, head.position.clock_ms);
+        let at = output.at;
+        SnapshotItem::SectionStart {
+            partition,
+            as_of,
+            clock_ms,
+        }
+        .encode(&mut output.items);
+        if let Some(ownership) = head.ownership {
+            SnapshotItem::Ownership(ownership).encode(&mut output.items);
+        }
+        let system = head
+            .system
+            .iter()
+            .map(|(name, value)| SnapshotItem::System { name, value });
+        let libraries = head
+            .libraries
+            .iter()
+            .map(|(name, code)| SnapshotItem::Library { name, code });
+        for item in system.chain(libraries) {
+            item.encode(&mut output.items);
+            output.seal_if_full().await?;
+        }
+        let Some((count, digest)) = self.write_records(partition, scan, output, spool).await?
+        else {
+            return Ok(None);
+        };
+        self.write_stores(head.stores, output).await?;
+        SnapshotItem::SectionEnd {
+            partition,
+            count,
+            digest,
+        }
+        .encode(&mut output.items);
+        Ok(Some(Section {
+            partition,
+            as_of,
+            clock_ms,
+            file: self.stream.core,
+            at,
+            count,
+            digest,
+        }))
+    }
+
+    /// Writes a partition's records. Returns their count and digest, or `None` if the scan was
+    /// invalidated.
+    async fn write_records(
+        &self,
+        partition: u16,
+        scan: Scan,
+        output: &mut Output,
+        spool: &mut Option<Spool>,
+    ) -> Result<Option<(u64, u64)>, Ended> {
+        loop {
+            if self.snapshots().is_cancelled() {
+                return Err(Ended::Cancelled);
+            }
+            if scan == Scan::Cut && self.exchange_old_values(partition, output, spool).await? {
+                self.ctx.yield_now().await;
+                continue;
+            }
+            let mut items = std::mem::take(&mut output.items);
+            let step = move |state: &mut ShardState<'_>| {
+                let (step, awaits_disk) =
+                    step_scan(state, scan, PartitionId(partition), &mut items);
+                (items, step, awaits_disk)
+            };
+            let (items, step, awaits_disk) = self.ctx.with_shard(step).await;
+            output.items = items;
+            output.seal_if_full().await?;
             match step {
                 Step::More if awaits_disk => self.ctx.sleep().await,
                 Step::More => self.ctx.yield_now().await,
-                Step::Done { count, digest } => {
-                    self.ctx
-                        .with_shard(|state| state.scan_lock.leave(Scanner::Snapshot))
-                        .await;
-                    return Ok(Some((count, digest)));
-                }
-                Step::Restart => {
-                    self.ctx
-                        .with_shard(|state| state.scan_lock.leave(Scanner::Snapshot))
-                        .await;
-                    return Ok(None);
-                }
+                Step::Done { count, digest } => return Ok(Some((count, digest))),
+                Step::Restart => return Ok(None),
             }
         }
+    }
+
+    /// Moves the old values of later partitions to the spool, and one block of this partition's from
+    /// there to `output`. Returns `false` if it has none left there.
+    async fn exchange_old_values(
+        &self,
+        partition: u16,
+        output: &mut Output,
+        spool: &mut Option<Spool>,
+    ) -> Result<bool, Ended> {
+        let take_all = move |state: &mut ShardState<'_>| {
+            let take = || {
+                state.shard.take_cut_items(
+                    CutUser::Snapshot,
+                    PartitionId(partition),
+                    SPOOL_BYTES_MIN,
+                )
+            };
+            std::iter::from_fn(take).collect::<Vec<_>>()
+        };
+        for (later, items) in self.ctx.with_shard(take_all).await {
+            let spool = match spool {
+                Some(spool) => spool,
+                None => spool.insert(self.create_spool().await?),
+            };
+            spool.put(later.0, items).await?;
+        }
+        let Some(spool) = spool else { return Ok(false) };
+        let has_taken = spool.take(partition, &mut output.items).await?;
+        output.seal_if_full().await?;
+        Ok(has_taken)
     }
 
     /// Writes versioned stores, about one full chunk per event-loop iteration.
@@ -440,9 +466,7 @@ impl ShardSnapshot {
             location
                 .map_or(Item::Plain(item), |location| Item::Cold(location, item))
                 .encode(&mut output.items);
-            if output.items.len() >= BLOCK_BYTES_TARGET {
-                output.seal().await?;
-            }
+            output.seal_if_full().await?;
             step_bytes += if location.is_some() {
                 STEP_BYTES / STEP_RECORDS
             } else {
@@ -453,14 +477,6 @@ impl ShardSnapshot {
                 self.ctx.yield_now().await;
             }
         }
-    }
-
-    async fn abort(&self) {
-        let abort = |state: &mut ShardState<'_>| {
-            state.shard.snapshot_abort();
-            state.scan_lock.leave(Scanner::Snapshot);
-        };
-        self.ctx.with_shard(abort).await;
     }
 
     /// Reads the file back, bypassing the page cache if possible. Checks every checksum and each
@@ -542,70 +558,36 @@ impl ShardSnapshot {
     }
 }
 
-impl Output {
-    /// Submits the buffered items as one block. Waits while too many writes are in flight.
-    async fn seal(&mut self) -> Result<(), FileFailure> {
-        if self.items.is_empty() {
-            return Ok(());
-        }
-        while self.in_flight.len() >= BLOCKS_AHEAD {
-            self.settle().await?;
-        }
-        let mut spec = FrameSpec {
-            at: self.at,
-            first_lsn: Lsn(self.number),
-            synced_lsn: Lsn(0),
-            clock_ms: 0,
-            entry_count: 0,
-            raw_bytes: self.items.len() as u32,
-            flags: FrameFlags::BLOCK,
-            key_number: 0,
-        };
-        let align_bytes = self.open.traits.align_bytes;
-        let stored = self.seal.seal(self.compression, &mut spec, &self.items);
-        let bytes = frame_bytes(stored.len(), align_bytes);
-        let mut buffer = self
-            .spare
-            .pop()
-            .unwrap_or_else(|| Aligned::with_capacity(bytes));
-        buffer.clear();
-        buffer.extend_from_slice(&frame_header(&spec, stored, self.seed));
-        buffer.extend_from_slice(stored);
-        buffer.pad_to(align_bytes as usize);
-        self.items.clear();
-        self.in_flight.push_back(self.ctx.begin(FileRequest::Write {
-            file: self.open.file,
-            at: self.at,
-            buffer,
-            sync: false,
-        }));
-        self.at += bytes as u64;
-        self.number += 1;
-        Ok(())
+/// Advances a scan. Also returns whether it waits for cold values.
+fn step_scan(
+    state: &mut ShardState<'_>,
+    scan: Scan,
+    partition: PartitionId,
+    items: &mut Vec<u8>,
+) -> (Step, bool) {
+    let shard = &mut *state.shard;
+    if scan == Scan::Cut {
+        let step = shard.step_cut(
+            CutUser::Snapshot,
+            partition,
+            STEP_RECORDS,
+            STEP_BYTES,
+            items,
+        );
+        return (step, shard.cut_awaits_disk(CutUser::Snapshot, partition));
     }
+    let step = shard.snapshot_step(STEP_RECORDS, STEP_BYTES, items);
+    if step != Step::More {
+        state.scan_lock.leave(Scanner::Snapshot);
+    }
+    (step, shard.snapshot_awaits_disk())
+}
 
-    async fn settle(&mut self) -> Result<(), FileFailure> {
-        let Some(answer) = self.in_flight.pop_front() else {
-            return Ok(());
-        };
-        match answer.await? {
-            FileDone::Wrote { buffer } => self.spare.push(buffer),
-            other => unreachable!("unexpected write completion: {other:?}"),
-        }
-        Ok(())
+/// Ends the scans of a file that will not be finished.
+pub(super) fn abort_scans(state: &mut ShardState<'_>) {
+    if state.scan_lock.is_held_by(Scanner::Snapshot) {
+        state.shard.snapshot_abort();
     }
-
-    /// Flushes and syncs the file, and returns its length.
-    async fn finish(mut self) -> Result<u64, FileFailure> {
-        self.seal().await?;
-        while !self.in_flight.is_empty() {
-            self.settle().await?;
-        }
-        self.ctx
-            .ask(FileRequest::Sync {
-                file: self.open.file,
-            })
-            .await?;
-        Ok(self.at)
-    }
+    state.scan_lock.leave(Scanner::Snapshot);
+    state.shard.end_cut(CutUser::Snapshot);
 }

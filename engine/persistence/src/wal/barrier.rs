@@ -19,25 +19,29 @@
 //! For example, one write has parts on cores 1 and 2, and a later one on cores 2 and 3. Core 1
 //! requests a barrier for {1, 2}. Core 2 reports the peer 3, so that barrier commits nothing: it
 //! would split the later write. The barrier for {1, 2, 3} commits both.
+//!
+//! Entries that need a [cut](super::cut) are like parts of a write on all cores. Their barrier is
+//! also a cut, and every core syncs for it.
 
-use crate::wal::buffer::PartTag;
+use crate::wal::buffer::{EVERY_SYNC_NS, PartTag};
+use crate::wal::cut::WalCut;
 use base::fault_injection::{Bug, is_injected};
 use base::mesh::core_set::CoreSet;
 use base::slot_map::{CoreId, SlotMap};
 use config::durability::Level;
 use replication::BarrierScope;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// How often a barrier is widened by the missing peers. After that it takes all cores, since new
 /// writes may keep adding peers.
 const WIDENINGS_MAX: u8 = 2;
 
-/// A barrier protocol message. The number identifies the barrier.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// A barrier protocol message.
+#[derive(Debug)]
 pub enum BarrierStep {
-    /// Place the barrier at this point of the request order.
-    Draw(u64),
-    /// The WALs of all its cores are durable up to the barrier.
+    /// Place the running barrier, and its cut if it has one, at this point of the request order.
+    Draw(Option<Arc<WalCut>>),
+    /// The WALs of all its cores are durable up to the barrier with this number.
     Safe(u64),
 }
 
@@ -48,6 +52,8 @@ pub struct Parts {
     pub peers: CoreSet,
     /// The parts of one write add up to zero.
     balance: i64,
+    /// Only a barrier with a cut commits them.
+    needs_cut: bool,
 }
 
 impl Parts {
@@ -68,6 +74,13 @@ impl Parts {
     pub fn merge(&mut self, other: Parts) {
         self.peers = self.peers.union(other.peers);
         self.balance += other.balance;
+        self.needs_cut |= other.needs_cut;
+    }
+
+    /// Adds entries that need a cut.
+    pub fn require_cut(&mut self, placement: SlotMap) {
+        self.peers = placement.cores().collect();
+        self.needs_cut = true;
     }
 }
 
@@ -77,6 +90,7 @@ impl Parts {
 pub struct Started {
     pub number: u64,
     pub cores: CoreSet,
+    pub has_cut: bool,
 }
 
 /// The progress of the current barrier, shared by all cores.
@@ -89,6 +103,7 @@ struct State {
     running: Option<Running>,
     /// The cores of the next barrier. Empty unless one is running.
     requested: CoreSet,
+    is_cut_requested: bool,
     last_started: u64,
     last_completed: u64,
     is_abandoned: bool,
@@ -96,6 +111,7 @@ struct State {
 
 struct Running {
     cores: CoreSet,
+    has_cut: bool,
     /// The barriers that it has replaced.
     widenings: u8,
     unplaced: CoreSet,
@@ -112,8 +128,10 @@ impl State {
         if cores.is_empty() {
             return None;
         }
+        let has_cut = std::mem::take(&mut self.is_cut_requested);
         self.running = Some(Running {
             cores,
+            has_cut,
             widenings,
             unplaced: cores,
             unsynced: cores,
@@ -123,7 +141,14 @@ impl State {
         Some(Started {
             number: self.last_started,
             cores,
+            has_cut,
         })
+    }
+
+    /// Makes the next barrier able to commit `parts`.
+    fn extend_next(&mut self, parts: &Parts) {
+        self.requested = self.requested.union(parts.peers);
+        self.is_cut_requested |= parts.needs_cut;
     }
 }
 
@@ -133,16 +158,16 @@ impl BarrierProgress {
     }
 
     /// Makes sure that `core` gets a barrier after the parts that it has logged so far.
-    pub fn request(&self, core: CoreId, peers: CoreSet) -> Option<Started> {
-        debug_assert!(peers.contains(core));
+    pub fn request(&self, core: CoreId, parts: &Parts) -> Option<Started> {
+        debug_assert!(parts.peers.contains(core));
         let mut state = self.state();
         let Some(running) = &state.running else {
-            state.requested = peers;
+            state.extend_next(parts);
             return state.start(0);
         };
         // Otherwise the running barrier has yet to reach that core, and will cover those parts.
         if !running.unplaced.contains(core) {
-            state.requested = state.requested.union(peers);
+            state.extend_next(parts);
         }
         None
     }
@@ -189,8 +214,10 @@ impl BarrierProgress {
         debug_assert!(running.unplaced.contains(core));
         running.unplaced.remove(core);
         running.covered.merge(covered);
-        let has_all_peers =
-            running.cores.includes(running.covered.peers) || is_injected(Bug::BarrierNeverWidened);
+        let has_needed_cut = running.has_cut || !running.covered.needs_cut;
+        let has_all_peers = has_needed_cut
+            && (running.cores.includes(running.covered.peers)
+                || is_injected(Bug::BarrierNeverWidened));
         let scope = BarrierScope {
             number: state.last_started,
             core_count: running.cores.count(),
@@ -207,6 +234,7 @@ impl BarrierProgress {
             return (scope, None);
         }
         let widenings = running.widenings + 1;
+        state.is_cut_requested |= running.covered.needs_cut;
         let wider = if widenings > WIDENINGS_MAX {
             placement.cores().collect()
         } else {
@@ -245,12 +273,10 @@ impl BarrierProgress {
 /// How long a part may wait for a barrier if no reply does: 3/8 of the sync period, which leaves
 /// time for two slow syncs.
 pub(crate) fn barrier_delay_ns(levels: impl Iterator<Item = Level>) -> u64 {
-    let periods = levels.filter_map(|level| {
-        if let Level::Periodic { ms } = level {
-            Some(u64::from(ms) * 375_000)
-        } else {
-            None
-        }
+    let periods = levels.filter_map(|level| match level {
+        Level::Periodic { ms } => Some(u64::from(ms) * 375_000),
+        Level::Every { .. } => Some(EVERY_SYNC_NS / 8 * 3),
+        Level::Batch | Level::None => None,
     });
     periods.min().unwrap_or(0)
 }
@@ -296,7 +322,7 @@ mod tests {
     fn a_barrier_grows_by_its_missing_peers_and_then_takes_all_cores() {
         let chain = [[1, 2], [2, 3], [3, 4], [4, 5]];
         let progress = BarrierProgress::default();
-        let first = progress.request(CoreId(1), set(&[1, 2]));
+        let first = progress.request(CoreId(1), &parts(1, &[[1, 2]]));
         let barriers = std::iter::successors(first, |barrier| place(&progress, *barrier, &chain));
         let sizes: Vec<u16> = barriers.map(|barrier| barrier.cores.count()).collect();
         assert_eq!(sizes, [2, 3, 4, 8]);
@@ -305,11 +331,22 @@ mod tests {
     }
 
     #[test]
+    fn a_barrier_without_a_cut_is_repeated_for_entries_that_need_one() {
+        let (progress, placement) = (BarrierProgress::default(), SlotMap::new(2));
+        assert!(!progress.try_start_all(placement).unwrap().has_cut);
+        let mut ordered = Parts::default();
+        ordered.require_cut(placement);
+        assert_eq!(progress.note_placed(CoreId(0), ordered, placement).1, None);
+        let (_, next) = progress.note_placed(CoreId(1), Parts::default(), placement);
+        assert!(next.unwrap().has_cut);
+    }
+
+    #[test]
     fn the_next_barrier_serves_the_requests_that_the_running_one_does_not() {
         let progress = BarrierProgress::default();
-        let first = progress.request(CoreId(1), set(&[1, 2])).unwrap();
-        assert_eq!(progress.request(CoreId(2), set(&[1, 2])), None);
-        assert_eq!(progress.request(CoreId(5), set(&[5, 6])), None);
+        let first = progress.request(CoreId(1), &parts(1, &[[1, 2]])).unwrap();
+        assert_eq!(progress.request(CoreId(2), &parts(2, &[[1, 2]])), None);
+        assert_eq!(progress.request(CoreId(5), &parts(5, &[[5, 6]])), None);
         assert_eq!(place(&progress, first, &[[1, 2]]), None);
         assert_eq!(progress.note_synced(CoreId(2), 1), None);
         let (cores, next) = progress.note_synced(CoreId(1), 1).unwrap();

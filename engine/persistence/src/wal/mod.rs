@@ -2,6 +2,7 @@
 
 pub mod barrier;
 pub mod buffer;
+pub mod cut;
 mod disk_space;
 pub mod journal;
 pub mod replicated;

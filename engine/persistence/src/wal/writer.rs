@@ -413,7 +413,11 @@ impl Writer {
     fn frame_entries(&mut self, wal: &mut WalBuffer, now: Now) {
         let payload = wal.take_payload().expect("the caller checked for entries");
         self.counts.payload_bytes += payload.bytes.len() as u64;
-        self.encode_frame(&payload, FrameFlags::ENTRIES, wal.synced(), now);
+        let flags = match payload.is_ordered {
+            true => FrameFlags::ENTRIES.with(FrameFlags::ORDERED),
+            false => FrameFlags::ENTRIES,
+        };
+        self.encode_frame(&payload, flags, wal.synced(), now);
         self.framed = payload.last();
         if is_injected(Bug::AckedBeforeSync) {
             wal.note_synced(self.framed);

@@ -46,7 +46,7 @@ impl Executor {
     #[inline(never)]
     pub(super) fn publish_change(&mut self, job: &Job<'_>, command: &Command, changes_before: u64) {
         if (self.journal.is_on() || self.effects.is_on()) && self.shard.has_removals() {
-            self.propagate_removals(job.now, false);
+            self.propagate_removals(job.now);
         }
         let has_changed = self.shard.changes() != changes_before;
         let change = ChangeRecord::new(
@@ -125,32 +125,26 @@ impl Executor {
     #[inline]
     pub fn report_removals(&mut self, now: u64) {
         if self.shard.has_removals() {
-            self.propagate_removals(now, true);
+            self.propagate_removals(now);
         }
     }
 
-    /// See [`Executor::report_removals`]. `is_settled` is false if an executed command has yet to
-    /// be propagated.
-    fn propagate_removals(&mut self, now: u64, is_settled: bool) {
+    /// See [`Executor::report_removals`].
+    fn propagate_removals(&mut self, now: u64) {
         let mut victims: Vec<DbKey> = Vec::new();
         let mut expired: Vec<DbKey> = Vec::new();
         self.shard
             .drain_victims(&mut |db, key| victims.push((db, key.into())));
         self.shard
             .drain_expired(&mut |db, key| expired.push((db, key.into())));
-        let mut fields: Vec<(DbKey, Box<[u8]>)> = Vec::new();
-        let is_recording = self.effects.is_recording();
         let mut hashes: Vec<Box<[u8]>> = Vec::new();
         self.shard.drain_expired_fields(&mut |field| {
             if hashes.last().is_none_or(|last| **last != *field.key) {
                 hashes.push(field.key.into());
             }
-            if is_recording {
-                fields.push(((field.db, field.key.into()), field.name.into()));
-            }
+            self.effects
+                .record_field_removal(field.db, field.key, field.name);
         });
-        self.effects
-            .record_field_removals(&self.shard, &fields, now, is_settled);
         if self.journal.is_on() {
             expired
                 .iter()

@@ -127,6 +127,7 @@ fn take_logged(journal: &mut WalBuffer) -> Vec<String> {
                 Body::Evict { key } => format!("evict {}", String::from_utf8_lossy(key)),
                 Body::StoreChange { .. } => "store change".to_owned(),
                 Body::Tick => "tick".to_owned(),
+                Body::Cut(_) => "cut".to_owned(),
             };
             let part = entry
                 .part

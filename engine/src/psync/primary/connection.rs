@@ -4,7 +4,6 @@
 //! acknowledges the file, up to `client-output- buffer-limit replica`.
 
 use super::{Action, COORDINATOR_CORE, Context, Message, RdbContents, ReplicaId, Replication};
-use crate::psync::notes;
 use base::slot_map::CoreId;
 use config::settings::{ClientClass, Settings};
 use netio::{ConnId, Kernel, MonotonicNs};
@@ -67,7 +66,7 @@ pub(crate) struct Handshake {
     pub(crate) is_recent: bool,
     /// It announced `capa any-listpack`, as Corewheel does.
     pub(crate) reads_any_listpack: bool,
-    /// It announced [`notes::CAPABILITY`].
+    /// It announced [`crate::psync::notes::CAPABILITY`].
     pub(crate) reads_notes: bool,
 }
 
@@ -77,7 +76,9 @@ impl Handshake {
     /// the RDB file.
     pub(crate) fn replica_id(&self, home: CoreId, conn: ConnId) -> ReplicaId {
         let is_dialect_unknown = self.is_recent && !self.reads_any_listpack && !self.is_plain;
-        let rdb = if self.keys_only {
+        let rdb = if self.keys_only && self.reads_any_listpack {
+            RdbContents::Whole
+        } else if self.keys_only {
             RdbContents::Everything
         } else if is_dialect_unknown {
             RdbContents::WithoutFieldTtlsAndAmbiguousStreams
@@ -230,7 +231,7 @@ impl<K: Kernel, C: Connections> Context<'_, K, C> {
         let mut random = || self.kernel.entropy();
         let mark = format!("{:016x}{:016x}{:08x}", random(), random(), random() as u32);
         let seconds = (self.now.wall.0 / 1000).to_string();
-        let mut about = vec![
+        let about = [
             ("redis-ver", self.redis_version),
             ("redis-bits", "64"),
             ("ctime", &seconds),
@@ -238,9 +239,6 @@ impl<K: Kernel, C: Connections> Context<'_, K, C> {
         let Some(replica) = self.replica(conn) else {
             return;
         };
-        if replica.handshake.reads_notes {
-            about.push((notes::MID_SCAN_FIELD, "1"));
-        }
         let mut head = Vec::new();
         if !replica.handshake.is_plain {
             head.extend_from_slice(format!("+FULLRESYNC {id} {offset}\r\n").as_bytes());

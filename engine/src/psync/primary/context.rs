@@ -5,7 +5,7 @@ use super::connection::Sent;
 use super::coordinator::Event;
 use super::effects::Piece;
 use super::{
-    COORDINATOR_CORE, Connections, Drain, Effects, FailoverOptions, Message, Replication,
+    COORDINATOR_CORE, Connections, Drain, Effects, FailoverOptions, Message, Replication, SyncPlan,
     SyncRequest,
 };
 use crate::psync::notes::shared_definitions;
@@ -17,7 +17,6 @@ use config::settings::Settings;
 use netio::{ConnId, Kernel, Now};
 use persistence::commit::CommitLog;
 use persistence::records::catalog::SharedCatalog;
-use persistence::scan_lock::ScanLock;
 use persistence::wal::buffer::WalBuffer;
 use shards::Shard;
 use telemetry::metrics::Metrics;
@@ -32,6 +31,8 @@ pub(crate) trait Queues {
 /// What the event loop must do after a call.
 pub(crate) enum Action {
     Close(ConnId),
+    /// Call [`Context::begin_full_sync`] on every core, at one point of the request order.
+    Cut(SyncPlan),
     /// Deliver a message from this sender again once the shard is back.
     Defer(CoreId, Message),
     /// Update the reply of a `WAIT`, and send it now if enough replicas have the writes.
@@ -64,7 +65,6 @@ pub(crate) struct Context<'a, K, C> {
     pub(crate) shard: &'a mut Shard,
     pub(crate) effects: &'a mut Effects,
     pub(crate) wal: &'a mut WalBuffer,
-    pub(crate) scan_lock: &'a mut ScanLock,
     pub(crate) metrics: &'a mut Metrics,
     pub(crate) settings: &'a Settings,
     pub(crate) catalog: &'a SharedCatalog,
@@ -108,6 +108,10 @@ impl<K: Kernel, C: Connections> Context<'_, K, C> {
     /// The periodic tick, after the coordinator's.
     pub(crate) fn tick(&mut self) {
         self.check_replicas();
+        // A chained replica lacks whatever this server lacks.
+        if self.settings.origin.is_some() && self.link.skipped().since_full_sync() > 0 {
+            self.effects.note_omission();
+        }
         self.propagate_definitions();
         self.take_link_updates();
         self.handle_events();
@@ -151,6 +155,7 @@ impl<K: Kernel, C: Connections> Context<'_, K, C> {
                     self.link.set_failover_state(FailoverState::HandingOver);
                     self.actions.push(Action::HandOver(origin));
                 }
+                Event::Cut(plan) => self.actions.push(Action::Cut(plan)),
                 Event::Branched => self.publish_previous_id(),
                 Event::Revert => self.actions.push(Action::Revert),
                 Event::FailoverEnded => {
@@ -244,16 +249,12 @@ impl<K: Kernel, C: Connections> Context<'_, K, C> {
             Message::Record => self.begin_recording(),
             Message::Prepare(number) => {
                 self.begin_recording();
-                let first = self.placement.partitions_of(self.id).start;
-                self.effects.prepare(number, first);
+                self.effects.push(Piece::Prepared(number));
             }
-            Message::Go {
-                number,
-                to,
-                walks,
-                libraries,
-            } => self.begin_full_sync(number, to, walks, libraries),
-            Message::Cancel(_) => self.cancel_full_sync(),
+            Message::Cancel(number) => {
+                self.state.cancelled = number;
+                self.cancel_full_sync(number);
+            }
             Message::Off => {
                 self.effects.turn_off();
                 self.state.is_streaming = false;
@@ -318,7 +319,7 @@ impl<K: Kernel, C: Connections> Context<'_, K, C> {
     fn begin_recording(&mut self) {
         self.shard.note_victims(true);
         self.shard.note_expired(true);
-        self.effects.turn_on();
+        self.effects.turn_on(self.shard);
         self.state.is_streaming = true;
     }
 

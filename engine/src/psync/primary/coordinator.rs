@@ -1,13 +1,14 @@
 //! Merges the writes of all cores into one replication stream and schedules full syncs, one at a
 //! time. Runs on core 0.
 //!
-//! Writes are ordered per core. A command on the whole keyspace is a barrier: it is emitted once
-//! every core has executed its part. The [`History`] allows partial resynchronization. Outgoing
+//! Writes are ordered per core. A cross-shard write, a command on the whole keyspace and the cut of
+//! a full sync are barriers: each is handled once all its cores have reached it. The [`History`] allows partial resynchronization. Outgoing
 //! messages are queued per core, up to each replica's output limit.
 
 mod failover;
 mod fence;
 mod node_streams;
+mod parts;
 mod roles;
 
 pub(crate) use failover::FailoverOptions;
@@ -15,7 +16,7 @@ pub(super) use roles::Event;
 
 use super::effects::{Chunk, Piece, put_array};
 use super::history::History;
-use super::{Message, ReplicaId, SyncRequest};
+use super::{Message, ReplicaId, SyncPlan, SyncRequest};
 use crate::psync::notes::{DefinitionChanges, Note};
 use base::request::{ReplyHandle, TxnId};
 use base::slot_map::CoreId;
@@ -70,6 +71,8 @@ pub struct PrimaryStatus {
     pub kept_bytes: u64,
     /// The connected replicas.
     pub followers: Vec<ReplicaStatus>,
+    /// Whether this server has data that its replicas do not get.
+    pub has_omission: bool,
     /// Synchronization counters.
     pub counts: SyncCounts,
 }
@@ -140,7 +143,16 @@ struct Inbox {
     pieces: VecDeque<Piece>,
     bytes: usize,
     /// The barrier at which this core waits.
-    behind: Option<TxnId>,
+    behind: Option<Barrier>,
+}
+
+/// A point in the writes of every core.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum Barrier {
+    /// A command on the whole keyspace.
+    Command(TxnId),
+    /// The cut of the full sync with this number.
+    Cut(u64),
 }
 
 /// The full sync in progress.
@@ -148,7 +160,6 @@ struct Inbox {
 struct Sync {
     number: u64,
     to: ReplicaId,
-    is_keys_only: bool,
     /// Cores that have not prepared.
     preparing: u16,
     /// Cores that have not finished their scan.
@@ -188,13 +199,15 @@ pub(super) struct Coordinator {
     /// The definitions that the stream has carried. `None` until a replica that uses notes
     /// connects.
     definitions: Option<Records>,
+    /// See [`Piece::Omission`].
+    has_omission: bool,
     fences: Fences,
     demotion: Option<Demotion>,
     failover: Option<Failover>,
     events: Vec<Event>,
     inboxes: Vec<Inbox>,
     /// The number of cores that have reached each barrier.
-    arrived: HashMap<TxnId, u16>,
+    arrived: HashMap<Barrier, u16>,
     followers: Vec<ReplicaStatus>,
     sync: Option<Sync>,
     sync_number: u64,
@@ -226,6 +239,7 @@ impl Coordinator {
             unflushed: Vec::new(),
             db: None,
             definitions: None,
+            has_omission: false,
             fences: Fences::default(),
             demotion: None,
             failover: None,
@@ -298,6 +312,7 @@ impl Coordinator {
             is_kept: self.on || self.relayed.is_some(),
             kept_bytes: history.backlog_bytes() as u64,
             followers: self.followers.clone(),
+            has_omission: self.has_omission,
             counts: self.counts,
         }
     }
@@ -420,8 +435,8 @@ impl Coordinator {
 
     /// Repeats the state that notes convey, for a replica that has just connected.
     fn restate_notes(&mut self) {
-        if self.is_scanning() {
-            self.put_note(&Note::ScanBegins);
+        if self.has_omission {
+            self.put_note(&Note::Omission);
         }
         if let Some(definitions) = &self.definitions {
             self.put_note(&Note::Definitions(DefinitionChanges::complete(definitions)));
@@ -432,12 +447,6 @@ impl Coordinator {
         if self.on && self.sends_notes() {
             note.put(&mut self.unflushed);
         }
-    }
-
-    /// Whether the cores are scanning for a replica that also gets the stream.
-    fn is_scanning(&self) -> bool {
-        let is_scanned_for = |sync: &Sync| sync.preparing == 0 && !sync.is_keys_only;
-        self.sync.as_ref().is_some_and(is_scanned_for)
     }
 
     /// Records a replica's acknowledged offset.
@@ -512,7 +521,9 @@ impl Coordinator {
         inbox.bytes += pieces.iter().map(Piece::bytes).sum::<usize>();
         inbox.pieces.extend(pieces);
         // Draining one inbox may complete a barrier and unblock earlier ones.
-        while (0..self.inboxes.len()).any(|index| self.drain_inbox(index)) {}
+        while (0..self.inboxes.len()).any(|index| self.drain_inbox(index))
+            || self.append_entangled_parts()
+        {}
         if self.inboxes.iter().map(|inbox| inbox.bytes).sum::<usize>() > BEHIND_BYTES_MAX {
             self.abort_stream("a core is too far behind the others");
         }
@@ -523,6 +534,13 @@ impl Coordinator {
     fn drain_inbox(&mut self, index: usize) -> bool {
         let mut any = false;
         while self.inboxes[index].behind.is_none() {
+            if let Some(Piece::Part(..)) = self.inboxes[index].pieces.front() {
+                if !self.append_first_parts(index) {
+                    break;
+                }
+                any = true;
+                continue;
+            }
             let Some(piece) = self.inboxes[index].pieces.pop_front() else {
                 break;
             };
@@ -539,7 +557,22 @@ impl Coordinator {
                     joint: Some(txn),
                     swaps,
                     chunk,
-                } => self.reach_barrier(index, txn, swaps, &chunk),
+                } => {
+                    if self.reach_barrier(index, Barrier::Command(txn)) {
+                        self.append_global(swaps, &chunk);
+                    }
+                }
+                Piece::Part(..) => unreachable!("a part leaves its inbox with the others"),
+                Piece::Cut(number) => {
+                    if self.reach_barrier(index, Barrier::Cut(number)) {
+                        self.start_stream(number);
+                    }
+                }
+                Piece::Omission if self.has_omission => {}
+                Piece::Omission => {
+                    self.has_omission = true;
+                    self.put_note(&Note::Omission);
+                }
                 Piece::Mark(client_core, handle) => self.mark(client_core, handle),
                 Piece::Fenced => self.on_fenced(),
                 Piece::Prepared(number) => self.note_prepared(number),
@@ -551,24 +584,33 @@ impl Coordinator {
         any
     }
 
-    /// Records that a core has reached a barrier. The last core releases it.
-    fn reach_barrier(&mut self, index: usize, txn: TxnId, swaps: bool, chunk: &Chunk) {
-        self.inboxes[index].behind = Some(txn);
-        let arrived = self.arrived.entry(txn).or_default();
+    /// Records that a core has reached a barrier. The last core releases it, and gets `true`.
+    fn reach_barrier(&mut self, index: usize, barrier: Barrier) -> bool {
+        self.inboxes[index].behind = Some(barrier);
+        let arrived = self.arrived.entry(barrier).or_default();
         *arrived += 1;
         if *arrived < self.core_count {
-            return;
+            return false;
         }
-        self.arrived.remove(&txn);
+        self.arrived.remove(&barrier);
         self.inboxes
             .iter_mut()
-            .filter(|inbox| inbox.behind == Some(txn))
+            .filter(|inbox| inbox.behind == Some(barrier))
             .for_each(|inbox| inbox.behind = None);
-        self.append_global(swaps, chunk);
+        true
     }
 
     fn append_global(&mut self, swaps: bool, chunk: &Chunk) {
-        if swaps && let Some(sync) = &self.sync {
+        let is_receiving = |follower: &ReplicaStatus, sync: &Sync| {
+            follower.id == sync.to && follower.is_streaming()
+        };
+        if swaps
+            && let Some(sync) = &self.sync
+            && self
+                .followers
+                .iter()
+                .any(|follower| is_receiving(follower, sync))
+        {
             self.fail_sync(sync.number, "SWAPDB during full sync");
         }
         self.append(None, chunk);
@@ -646,12 +688,11 @@ impl Coordinator {
         self.sync = Some(Sync {
             number: self.sync_number,
             to,
-            is_keys_only: keys_only,
             preparing,
             scanning: self.core_count,
         });
         if keys_only {
-            return self.start_scan();
+            return self.request_cut();
         }
         self.on = true;
         self.send_all(Message::Prepare);
@@ -663,18 +704,31 @@ impl Coordinator {
         };
         sync.preparing -= 1;
         if sync.preparing == 0 {
-            self.start_scan();
+            self.request_cut();
         }
     }
 
-    /// Starts the replica's stream at the current offset, then tells the cores to scan.
-    fn start_scan(&mut self) {
+    fn request_cut(&mut self) {
         let Some(Sync { to, number, .. }) = self.sync else {
             return;
         };
-        if self.is_scanning() {
-            self.put_note(&Note::ScanBegins);
-        }
+        let Some(follower) = self.followers.iter().find(|follower| follower.id == to) else {
+            return;
+        };
+        self.events.push(Event::Cut(SyncPlan {
+            number,
+            to,
+            has_keys: !follower.no_keys,
+            has_libraries: !follower.no_libraries,
+            only_core: follower.node.as_ref().map(|stream| stream.core),
+        }));
+    }
+
+    /// Starts the replica's stream at the current offset, which is that of the cut.
+    fn start_stream(&mut self, number: u64) {
+        let Some(&Sync { to, .. }) = self.sync.as_ref().filter(|sync| sync.number == number) else {
+            return;
+        };
         // Earlier bytes are not for this replica: its stream starts at the offset sent below.
         self.flush();
         self.db = None;
@@ -684,10 +738,7 @@ impl Coordinator {
         };
         follower.stage = Stage::Sending;
         follower.acked_at = self.now;
-        let walks = !follower.no_keys;
-        let libraries = !follower.no_libraries;
         let reads_notes = follower.reads_notes;
-        let only_core = follower.node.as_ref().map(|stream| stream.core);
         let (id, offset) = match &follower.node {
             Some(stream) => (stream.id.clone(), stream.offset),
             None => (self.own.id().to_owned(), self.own.offset()),
@@ -696,15 +747,6 @@ impl Coordinator {
         self.send(to.home, Message::Begin { conn, id, offset });
         if reads_notes {
             self.restate_notes();
-        }
-        for core in (0..self.core_count).map(CoreId) {
-            let message = Message::Go {
-                number,
-                to,
-                walks: walks && only_core.is_none_or(|only| only == core),
-                libraries,
-            };
-            self.send(core, message);
         }
     }
 
@@ -719,9 +761,6 @@ impl Coordinator {
     }
 
     fn begin_next_sync(&mut self) {
-        if self.is_scanning() {
-            self.put_note(&Note::ScanEnds);
-        }
         self.sync = None;
         self.begin_sync();
     }
@@ -768,6 +807,7 @@ impl Coordinator {
         self.unflushed.clear();
         self.own = History::new(self.own.id().to_owned(), self.own.offset());
         self.definitions = None;
+        self.has_omission = false;
         for inbox in &mut self.inboxes {
             // Control messages are processed even without replicas.
             inbox

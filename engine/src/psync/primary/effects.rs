@@ -1,17 +1,17 @@
 //! Rewrites this core's writes as deterministic commands for Redis 6.2 and later, in execution
 //! order.
 //!
-//! A replica receives each partition as of its scan, plus every write since before the first scan.
-//! A write to an unscanned partition must therefore be idempotent, so the resulting value
-//! ([`Form::Outcome`]) is sent instead of the operation ([`Form::Change`]). Expiry and eviction are
-//! propagated as deletions.
+//! Expiry and eviction are propagated as deletions. A core's part of a cross-shard write is a piece
+//! of its own, which the coordinator joins with the others.
 //!
 //! `HPEXPIREAT` is never sent inside a transaction: Redis before 7.4 rejects it and would discard
 //! the whole transaction. The same holds for commands of [`Form::Dispensable`].
 
 use crate::psync::notes::Note;
+use base::mesh::core_set::CoreSet;
 use base::request::{DbKey, Job, ReplyHandle, TxnId};
 use base::slot_map::CoreId;
+use shards::change_index::is_index;
 use shards::command::changes::key_of;
 use shards::command::changes::{ChangeRecord, Effect};
 use shards::command::properties::{Action, Attribute, Form, KeyspaceAction};
@@ -19,28 +19,23 @@ use shards::command::{Command, Spread, find};
 use shards::number::Digits;
 use shards::shard::Kind;
 use shards::{Db, Key, Shard};
-use std::collections::HashSet;
 use wire::Args;
 
 /// Maximum bytes buffered for the coordinator. One command may exceed it.
 const WAITING_BYTES_MAX: usize = 64 * 1024 * 1024;
-
-/// Only longer values are tracked in [`ScanProgress::known`].
-const VALUE_BYTES_LONG: usize = 1024;
-
-/// Maximum size of [`ScanProgress::known`]. Writes to other keys propagate the resulting value.
-const KNOWN_MAX: usize = 16 * 1024;
 
 /// An ordered message to the coordinator.
 #[derive(Debug)]
 pub enum Piece {
     /// Ordinary writes.
     Commands(Chunk),
+    /// This core's part of a write on these cores. It may be empty.
+    Part(TxnId, CoreSet, Chunk),
     /// This core's part of a command on the whole keyspace.
     Everywhere {
         /// The cross-shard operation; `None` if one core runs the whole command.
         joint: Option<TxnId>,
-        /// The command is `SWAPDB`, which invalidates a scan in progress.
+        /// The command is `SWAPDB`, which hides the keys whose details a full sync has yet to send.
         swaps: bool,
         /// The command.
         chunk: Chunk,
@@ -51,6 +46,10 @@ pub enum Piece {
     Fenced,
     /// This core records all writes from here on, for the full sync with this number.
     Prepared(u64),
+    /// The full sync with this number has this core's keys as of here.
+    Cut(u64),
+    /// This core has data that the stream has no form for.
+    Omission,
     /// This core has finished its scan for the full sync with this number.
     Walked(u64),
     /// The full sync with this number failed, for this reason.
@@ -63,7 +62,9 @@ impl Piece {
     /// The encoded size of the commands.
     pub(super) fn bytes(&self) -> usize {
         match self {
-            Piece::Commands(chunk) | Piece::Everywhere { chunk, .. } => chunk.bytes.len(),
+            Piece::Commands(chunk) | Piece::Part(.., chunk) | Piece::Everywhere { chunk, .. } => {
+                chunk.bytes.len()
+            }
             _ => 0,
         }
     }
@@ -78,17 +79,6 @@ pub struct Chunk {
     pub(super) last: Db,
     /// The commands.
     pub(super) bytes: Vec<u8>,
-}
-
-/// The state of a full sync that is still scanning this core.
-#[derive(Debug)]
-struct ScanProgress {
-    /// The first unscanned partition.
-    next: u16,
-    /// The replica's stream has started, so it receives everything propagated from now on.
-    stream_started: bool,
-    /// Large values in unscanned partitions that the replica has already received in its stream.
-    known: HashSet<(Db, Box<[u8]>)>,
 }
 
 /// A hash field whose expiry time is propagated after the transaction; all fields if none is named.
@@ -124,7 +114,8 @@ pub struct Effects {
     chunk: Chunk,
     /// The total size of the closed chunks.
     closed_bytes: usize,
-    scan: Option<ScanProgress>,
+    /// Replicas have been sent a [`Piece::Omission`] since the last full sync.
+    has_omitted: bool,
 }
 
 impl Default for Effects {
@@ -142,7 +133,7 @@ impl Default for Effects {
             pieces: Vec::new(),
             chunk: Chunk::default(),
             closed_bytes: 0,
-            scan: None,
+            has_omitted: false,
         }
     }
 }
@@ -170,54 +161,51 @@ impl Effects {
         self.active = (self.on && !self.muted) || self.txn.is_some();
     }
 
-    /// Starts recording for a full sync, with every partition unscanned.
-    pub(super) fn prepare(&mut self, sync: u64, first_partition: u16) {
-        self.on = true;
-        self.scan = Some(ScanProgress {
-            next: first_partition,
-            stream_started: false,
-            known: HashSet::new(),
-        });
-        self.push(Piece::Prepared(sync));
-        self.update_active();
-    }
-
-    /// Starts recording for replicas that need no full sync.
-    pub(super) fn turn_on(&mut self) {
+    /// Starts recording.
+    pub(super) fn turn_on(&mut self, shard: &Shard) {
         self.on = true;
         self.update_active();
+        self.note_stores(shard);
     }
 
-    /// Whether a full sync is prepared but this core has not yet learned that its stream has
-    /// started. Until then no value counts as known to the replica, so a hash is resent in full
-    /// each time it loses a field.
-    pub(crate) fn awaits_listener(&self) -> bool {
-        self.scan.as_ref().is_some_and(|scan| !scan.stream_started)
+    /// Marks where the stream of a full sync begins.
+    pub(super) fn place_cut(&mut self, number: u64, shard: &Shard) {
+        self.push(Piece::Cut(number));
+        self.has_omitted = false;
+        self.note_stores(shard);
     }
 
-    /// Records that the replica's stream has started.
-    pub(super) fn note_stream_started(&mut self) {
-        if let Some(scan) = &mut self.scan {
-            scan.stream_started = true;
+    /// Tells the replicas, once, that they lack some of this server's data.
+    pub(super) fn note_omission(&mut self) {
+        if self.on && !self.has_omitted {
+            self.has_omitted = true;
+            // A piece cannot go in the middle of a chunk, which a rollback may yet shorten.
+            self.pieces.push(Piece::Omission);
         }
     }
 
-    /// Records that this partition and all earlier ones have been snapshotted.
-    pub(super) fn note_scanned(&mut self, partition: u16) {
-        if let Some(scan) = &mut self.scan {
-            scan.next = partition + 1;
+    fn note_stores(&mut self, shard: &Shard) {
+        if !self.has_omitted && shard.stores().iter().any(|(id, _)| !is_index(id)) {
+            self.note_omission();
         }
     }
 
-    /// Records that no unscanned partitions remain.
-    pub(super) fn end_scan(&mut self) {
-        self.scan = None;
+    /// Starts this core's part of a cross-shard write.
+    pub(crate) fn begin_part(&mut self) {
+        self.close_chunk();
+    }
+
+    /// Ends that part. The coordinator expects one from each of `cores`, even if it is empty.
+    pub(crate) fn end_part(&mut self, txn: TxnId, cores: CoreSet) {
+        let chunk = std::mem::take(&mut self.chunk);
+        self.closed_bytes += chunk.bytes.len();
+        self.pieces.push(Piece::Part(txn, cores, chunk));
     }
 
     /// Stops recording and discards the buffered writes.
     pub(super) fn turn_off(&mut self) {
         self.on = false;
-        self.scan = None;
+        self.has_omitted = false;
         self.chunk = Chunk::default();
         self.pieces
             .retain(|piece| !matches!(piece, Piece::Commands(_)));
@@ -268,7 +256,8 @@ impl Effects {
     #[inline(never)]
     pub(crate) fn record_change(&mut self, shard: &Shard, change: &ChangeRecord<'_>) {
         match change.effect {
-            Effect::None | Effect::Stores => {}
+            Effect::None => {}
+            Effect::Stores => self.note_stores(shard),
             Effect::Databases => self.record_everywhere(change),
             _ if !self.may_emit() => {}
             Effect::Rewritten => self.record_rewritten(shard, change),
@@ -284,8 +273,7 @@ impl Effects {
         }
     }
 
-    /// Records a command in the form that its table row gives, or as its keys' current values if
-    /// the replica may lack their previous ones.
+    /// Records a command in the form that its table row gives.
     fn record_in_form(&mut self, shard: &Shard, change: &ChangeRecord<'_>) {
         let ChangeRecord {
             command,
@@ -297,39 +285,27 @@ impl Effects {
         } = *change;
         match command.properties.form {
             Form::Verbatim => self.emit_verbatim(change),
-            Form::Change
-                if command.spread == Spread::Single && self.note_known(shard, db, &key, now) =>
-            {
-                self.emit_verbatim(change)
-            }
-            Form::Fields if self.note_known(shard, db, &key, now) => {
-                self.emit_field_expiry(db, args)
-            }
-            Form::Dispensable if self.note_known(shard, db, &key, now) => {
-                self.emit_dispensable(db, args)
-            }
+            Form::Change if command.spread == Spread::Single => self.emit_verbatim(change),
+            Form::Fields => self.emit_field_expiry(db, args),
+            Form::Dispensable => self.emit_dispensable(db, args),
             Form::Deadline => self.emit_expiry(shard, db, &key, now),
-            _ => self.record_keys(shard, &change.written_keys(), now),
+            Form::Change | Form::Outcome => self.record_keys(shard, &change.written_keys(), now),
         }
     }
 
-    /// Records a command's rewritten form, or its keys' current values if the replica may lack
-    /// their previous ones.
+    /// Records a command's rewritten form, or its keys' current values if it has none that
+    /// Redis knows.
     fn record_rewritten(&mut self, shard: &Shard, change: &ChangeRecord<'_>) {
         let rewritten = change.rewritten(shard);
-        let mut keys: Vec<(Db, &[u8])> = rewritten
-            .commands()
-            .map(|args| (change.db, key_of(args)))
-            .collect();
         let properties_of = |args: &Args<'_>| Some(find(args.get(0))?.1.properties);
         let sets_item_prefix = |args: Args<'_>| {
             properties_of(&args).is_some_and(|of| of.has(Attribute::SetsItemPrefix))
         };
-        if rewritten.commands().any(sets_item_prefix)
-            || !keys
-                .iter()
-                .all(|(db, key)| self.note_known(shard, *db, &shard.key(key), change.now))
-        {
+        if rewritten.commands().any(sets_item_prefix) {
+            let mut keys: Vec<(Db, &[u8])> = rewritten
+                .commands()
+                .map(|args| (change.db, key_of(args)))
+                .collect();
             keys.dedup();
             return self.record_keys(shard, &keys, change.now);
         }
@@ -427,9 +403,8 @@ impl Effects {
         }
     }
 
-    /// Records a change to the function libraries: verbatim if replicas have the previous state,
-    /// otherwise as a restore of `dumped`, the `FUNCTION DUMP` payload.
-    pub(crate) fn record_libraries(&mut self, args: Args<'_>, dumped: impl FnOnce() -> Vec<u8>) {
+    /// Records a change to the function libraries.
+    pub(crate) fn record_libraries(&mut self, args: Args<'_>) {
         if !self.may_emit() {
             return;
         }
@@ -439,12 +414,7 @@ impl Effects {
             last: db,
             bytes: Vec::new(),
         };
-        if self.scan.as_ref().is_none_or(|scan| scan.stream_started) {
-            put_args(args, &mut chunk.bytes);
-        } else {
-            let restore: [&[u8]; 4] = [b"FUNCTION", b"RESTORE", &dumped(), b"FLUSH"];
-            put_array(&restore, &mut chunk.bytes);
-        }
+        put_args(args, &mut chunk.bytes);
         // The replicas of every per-core port need the libraries.
         self.close_multi();
         self.push(Piece::Everywhere {
@@ -454,39 +424,10 @@ impl Effects {
         });
     }
 
-    /// Records expired hash fields. `is_settled` means that the shard has no other change still to
-    /// be recorded.
-    pub fn record_field_removals(
-        &mut self,
-        shard: &Shard,
-        fields: &[(DbKey, Box<[u8]>)],
-        now: u64,
-        is_settled: bool,
-    ) {
-        let mut rewritten: HashSet<&DbKey> = HashSet::new();
-        for (of, field) in fields {
-            if !self.may_emit() {
-                return;
-            }
-            let db = of.0;
-            let key = &*of.1;
-            if rewritten.contains(of) {
-                continue;
-            }
-            let hashed = shard.key(key);
-            // If a command on the hash is still to be recorded, do not mark the hash as known: the
-            // replica would apply the command twice.
-            let is_known = if is_settled {
-                self.note_known(shard, db, &hashed, now)
-            } else {
-                self.is_known(shard, db, &hashed, now)
-            };
-            if is_known {
-                self.emit(db, &[b"HDEL", key, field]);
-            } else {
-                self.record_keys(shard, &[(db, key)], now);
-                rewritten.insert(of);
-            }
+    /// Records an expired hash field.
+    pub fn record_field_removal(&mut self, db: Db, key: &[u8], field: &[u8]) {
+        if self.may_emit() {
+            self.emit(db, &[b"HDEL", key, field]);
         }
     }
 
@@ -535,32 +476,6 @@ impl Effects {
     fn abort_stream(&mut self, why: &'static str) {
         self.turn_off();
         self.push(Piece::Broken(why));
-    }
-
-    /// Whether replicas have the key's value from before this change. If not, the caller must
-    /// propagate the whole value.
-    fn note_known(&mut self, shard: &Shard, db: Db, key: &Key<'_>, now: u64) -> bool {
-        if self.is_known(shard, db, key, now) {
-            return true;
-        }
-        if let Some(scan) = &mut self.scan
-            && scan.stream_started
-            && scan.known.len() < KNOWN_MAX
-            && is_long(shard, db, key, now)
-        {
-            // Every later change is propagated, so the key stays known.
-            scan.known.insert((db, key.bytes.into()));
-        }
-        false
-    }
-
-    /// Like [`Effects::note_known`], but does not mark the key as known.
-    fn is_known(&self, shard: &Shard, db: Db, key: &Key<'_>, now: u64) -> bool {
-        let Some(scan) = &self.scan else { return true };
-        key.partition().0 < scan.next
-            || (scan.stream_started
-                && is_long(shard, db, key, now)
-                && scan.known.contains(&(db, key.bytes.into())))
     }
 
     fn emit_outcome(&mut self, shard: &Shard, db: Db, key: &Key<'_>, now: u64) {
@@ -612,6 +527,10 @@ impl Effects {
             self.group = Some(true);
             put_array(&[b"MULTI"], &mut self.chunk.bytes);
         }
+    }
+
+    pub(crate) fn is_in_group(&self) -> bool {
+        self.group.is_some()
     }
 
     /// Starts an atomic group, which lasts until [`Effects::end_group`].
@@ -698,10 +617,6 @@ impl Effects {
         self.group = None;
         self.deferred.clear();
         self.dispensable.clear();
-        if let Some(scan) = &mut self.scan {
-            // Some values may have been propagated only in this group.
-            scan.known.clear();
-        }
         std::mem::take(&mut self.removed_keys)
     }
 
@@ -720,13 +635,6 @@ impl Effects {
             self.pieces.push(Piece::Commands(chunk));
         }
     }
-}
-
-/// Whether a value is large enough to track in [`ScanProgress::known`].
-fn is_long(shard: &Shard, db: Db, key: &Key<'_>, now: u64) -> bool {
-    shard
-        .peek_metadata(db, key, now)
-        .is_some_and(|found| found.is_large || shard.value_bytes(db, key, now) > VALUE_BYTES_LONG)
 }
 
 /// Appends a command as a RESP array.

@@ -24,17 +24,6 @@ pub enum Message {
 
     /// From the coordinator to every core: start recording writes for this full sync.
     Prepare(u64),
-    /// Start the scan.
-    Go {
-        /// The full sync's number.
-        number: u64,
-        /// The destination replica.
-        to: ReplicaId,
-        /// Whether to include keys.
-        walks: bool,
-        /// Whether to include function libraries.
-        libraries: bool,
-    },
     /// Cancel this full sync.
     Cancel(u64),
     /// Stop recording writes.

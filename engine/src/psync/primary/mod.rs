@@ -18,8 +18,10 @@ pub(crate) use context::{Action, Context, Queues};
 pub(crate) use coordinator::FailoverOptions;
 pub use coordinator::{PrimaryStatus, ReplicaStatus, Stage, SyncCounts};
 pub use effects::{Chunk, Effects};
+pub use full_sync::SyncPlan;
 pub(crate) use message::Message;
 
+use base::mesh::core_set::CoreSet;
 use base::request::ReplyHandle;
 use base::slot_map::CoreId;
 use config::namespaces::Namespaces;
@@ -45,6 +47,8 @@ pub struct ReplicaId {
 /// What a full sync's RDB file holds. The rest follows as commands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum RdbContents {
+    /// With the state of streams that Redis 7.4 cannot read. Only for Corewheel's own tools.
+    Whole,
     Everything,
     WithoutFieldTtls,
     WithoutFieldTtlsAndAmbiguousStreams,
@@ -75,6 +79,8 @@ pub(crate) struct Replication {
     /// Only on core 0.
     coordinator: Option<Box<Coordinator>>,
     full_sync: Option<FullSync>,
+    /// The newest full sync that was cancelled. Its cut may still be waiting on this shard.
+    cancelled: u64,
     /// The `REPLCONF` options of clients that may become replicas.
     handshakes: HashMap<ConnId, Handshake>,
     replicas: Vec<Replica>,
@@ -163,6 +169,12 @@ impl Replication {
         self.uncommitted
             .front()
             .is_some_and(|(until, ..)| *until <= wal.committed())
+    }
+
+    /// The `cores` of a write as a set, if replicas must get their parts together.
+    #[inline]
+    pub(crate) fn joins_parts(&self, cores: &[CoreId]) -> Option<CoreSet> {
+        (self.is_streaming && cores.len() > 1).then(|| cores.iter().copied().collect())
     }
 
     /// Queues a `PUBLISH` or `SPUBLISH` for the replicas, if there are any. Like a slow
@@ -288,6 +300,7 @@ impl Replication {
         Replication {
             coordinator,
             full_sync: None,
+            cancelled: 0,
             handshakes: HashMap::new(),
             replicas: Vec::new(),
             waiting: Vec::new(),

@@ -235,6 +235,16 @@ impl Applier {
         self.report_skipped(name, why, "from the primary");
     }
 
+    /// Unlike a skipped command, this concerns all replicas alike, so their offsets stay comparable.
+    pub(super) fn note_omission(&mut self) {
+        if self.skipped.since_full_sync() == 0 {
+            tracing::warn!(
+                "the primary has data that replicas do not get, such as jobs, locks or versioned keys"
+            );
+            self.skipped.count();
+        }
+    }
+
     pub(super) fn has_skipped(&self) -> bool {
         !self.logged.is_empty()
     }
@@ -271,7 +281,7 @@ impl Applier {
         self.put_command(&[b"FLUSHALL"])?;
         self.drain()?;
         self.has_emptied = true;
-        self.skipped.start_full_sync();
+        self.skipped.reset();
         self.put_command(&[b"FUNCTION", b"FLUSH"])?;
         self.drain()
     }

@@ -10,7 +10,8 @@ use super::relay::Relay;
 use super::{Config, FailoverState, LinkUpdate, ReplicaControl, Server, Stage, now_ms};
 use crate::psync::notes;
 use persistence::replica_state::StateFile;
-use shards::rdb::{self, Entry, Item, ReadError, Reader, Value};
+use shards::rdb::{Entry, Item, ReadError, Reader, Value};
+use std::cell::Cell;
 use std::io::{self, BufRead, BufReader, Write};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -55,6 +56,7 @@ pub(crate) fn start(server: &Arc<impl Server>, port: u16, dir: Option<PathBuf>) 
         sync_delay: Duration::ZERO,
         sync_failed: false,
         is_handover_unanswered: false,
+        has_saved_skip: Cell::new(false),
     };
     thread::Builder::new()
         .name("follower".into())
@@ -80,6 +82,8 @@ struct Link {
     sync_delay: Duration,
     /// The target of a failover may have taken over, so this server must not resume writes.
     is_handover_unanswered: bool,
+    /// The state file says that the dataset lacks some of the primary's.
+    has_saved_skip: Cell<bool>,
 }
 
 impl Link {
@@ -229,6 +233,7 @@ impl Link {
             track,
             applier,
             acknowledged: Instant::now(),
+            is_ack_requested: false,
         };
         let result = self.apply_stream(config, &mut stream);
         // Unless every queued command was applied, the position is unknown.
@@ -273,12 +278,25 @@ impl Link {
         let state_file = StateFile {
             origin: config.origin.clone(),
             is_half,
+            has_skipped: self.server.control().skipped().since_full_sync() > 0,
         };
         state_file
             .save(self.dir.as_deref())
             .map_err(UpstreamError::step(
                 "cannot write the replication state file",
-            ))
+            ))?;
+        self.has_saved_skip.set(state_file.has_skipped);
+        Ok(())
+    }
+
+    /// Waits until the queued commands are applied, then sends `REPLCONF ACK`.
+    fn acknowledge(&self, config: &Config, stream: &mut Stream) -> Result<(), UpstreamError> {
+        stream.applier.drain()?;
+        // A restart must not forget that some acknowledged write is missing.
+        if !self.has_saved_skip.get() && self.server.control().skipped().since_full_sync() > 0 {
+            self.save_state(config, false)?;
+        }
+        stream.send_ack()
     }
 
     fn applier(&self, config: &Config) -> Result<Option<Applier>, UpstreamError> {
@@ -364,6 +382,10 @@ impl Link {
         let is_handover = self.is_handing_over();
         if is_handover {
             words.push(b"FAILOVER");
+            // Redis and Valkey ignore further arguments.
+            if self.server.control().is_failover_forced() {
+                words.push(b"FORCE");
+            }
         }
         let mut request = Vec::new();
         put_request(&mut request, &words);
@@ -437,7 +459,6 @@ impl Link {
             return Err(error);
         }
         let mut db = 0;
-        let mut next_item_prefix = None;
         let mut processed = 0u32;
         loop {
             processed += 1;
@@ -456,10 +477,6 @@ impl Link {
                 Err(error) => return Err(unreadable(describe(&reader, &error))),
             };
             match item {
-                Item::About {
-                    name: rdb::ITEM_FIELD,
-                    value,
-                } => next_item_prefix = Some(value.to_vec()),
                 Item::About { name, value } => {
                     start.db = stream_database(name, value).unwrap_or(start.db);
                     start.is_mid_scan |= name == notes::MID_SCAN_FIELD.as_bytes();
@@ -491,7 +508,6 @@ impl Link {
                     value,
                     expires_at_ms,
                 }) => {
-                    let annotation = next_item_prefix.take().map(|prefix| (prefix, key.to_vec()));
                     let mut raw = Vec::new();
                     // A server that replicates is standalone, so it accepts use counts.
                     let storing = Storing {
@@ -517,9 +533,6 @@ impl Link {
                         db = of;
                     }
                     applier.put(b"RESTORE", &raw)?;
-                    if let Some((prefix, key)) = annotation {
-                        applier.put_command(&[b"CACHE.ANNOTATE", &key, &prefix])?;
-                    }
                 }
                 Item::End => break,
             }
@@ -548,7 +561,7 @@ impl Link {
             .get_ref()
             .set_read_timeout(Some(WAIT))
             .map_err(UpstreamError::step("replication socket"))?;
-        stream.acknowledge()?;
+        self.acknowledge(config, stream)?;
         let mut last_received = Instant::now();
         let mut processed = 0u32;
         loop {
@@ -562,6 +575,9 @@ impl Link {
             match next {
                 Next::Command => {
                     stream.take()?;
+                    if std::mem::take(&mut stream.is_ack_requested) {
+                        self.acknowledge(config, stream)?;
+                    }
                     if stream.relay.as_ref().is_some_and(Relay::is_full) {
                         stream.flush_relay(following);
                     }
@@ -588,7 +604,7 @@ impl Link {
                 return Ok(());
             }
             if stream.acknowledged.elapsed() >= ACKNOWLEDGE_EVERY {
-                stream.acknowledge()?;
+                self.acknowledge(config, stream)?;
             }
             let offset = stream.track.position.offset;
             let heard_ms = now_ms() - last_received.elapsed().as_millis() as u64;
@@ -631,6 +647,7 @@ struct Stream {
     applier: Applier,
     relay: Option<Relay>,
     acknowledged: Instant,
+    is_ack_requested: bool,
 }
 
 impl Stream {
@@ -644,7 +661,10 @@ impl Stream {
         }
         match action {
             Action::Apply(raw) => self.applier.put(args.get(0), &raw),
-            Action::Acknowledge => self.acknowledge(),
+            Action::Acknowledge => {
+                self.is_ack_requested = true;
+                Ok(())
+            }
             Action::Define(note) => self.applier.put_command(&[b"REPLCONF", b"note", note]),
             Action::Remove(key) => {
                 self.applier
@@ -652,6 +672,10 @@ impl Stream {
                 self.applier.put_command(&[b"DEL", key])
             }
             Action::Nothing => Ok(()),
+            Action::Omission => {
+                self.applier.note_omission();
+                Ok(())
+            }
             Action::Skip(why) => {
                 let name = String::from_utf8_lossy(args.get(0)).to_ascii_uppercase();
                 self.applier.log_skipped(&name, why);
@@ -666,9 +690,7 @@ impl Stream {
         }
     }
 
-    /// Waits until the queued commands are applied, then sends `REPLCONF ACK`.
-    fn acknowledge(&mut self) -> Result<(), UpstreamError> {
-        self.applier.drain()?;
+    fn send_ack(&mut self) -> Result<(), UpstreamError> {
         self.acknowledged = Instant::now();
         let mut request = Vec::new();
         put_request(

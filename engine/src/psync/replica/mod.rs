@@ -116,6 +116,8 @@ pub struct ReplicaControl {
     /// The link is in [`Stage::Connected`].
     is_up: AtomicBool,
     skipped: skipped::SkipCounters,
+    /// The latest `FAILOVER` had the option `FORCE`.
+    is_failover_forced: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -217,6 +219,14 @@ impl ReplicaControl {
     /// Counts of the keys and commands from the primary that were not applied.
     pub(crate) fn skipped(&self) -> &skipped::SkipCounters {
         &self.skipped
+    }
+
+    pub(crate) fn set_failover_forced(&self, is_forced: bool) {
+        self.is_failover_forced.store(is_forced, Ordering::Release);
+    }
+
+    fn is_failover_forced(&self) -> bool {
+        self.is_failover_forced.load(Ordering::Acquire)
     }
 
     /// Closes the connection; the link then reconnects and resumes. Returns whether there was one.

@@ -77,6 +77,8 @@ pub(super) enum Action<'a> {
     Remove(&'a [u8]),
     /// Skip it, for this reason.
     Skip(&'static str),
+    /// Note that the primary has data that it does not send.
+    Omission,
 }
 
 /// The applied position. It does not advance inside a transaction.
@@ -139,6 +141,7 @@ impl OffsetTracker {
                     rewritten(vec![b"CACHE.ANNOTATE", &key, &prefix])
                 }
                 Some(Note::Erasure) => rewritten(vec![b"REPLCONF", b"erasure"]),
+                Some(Note::Omission) => Action::Omission,
                 Some(note) => {
                     self.position.is_mid_scan = note == Note::ScanBegins;
                     Action::Nothing

@@ -24,13 +24,13 @@ impl SkipCounters {
         self.0.since_full_sync.load(Ordering::Relaxed)
     }
 
-    pub(super) fn count(&self) {
+    pub(crate) fn count(&self) {
         self.0.total.fetch_add(1, Ordering::Relaxed);
         self.0.since_full_sync.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Call when the dataset has been deleted.
-    pub(super) fn start_full_sync(&self) {
+    /// Call when the dataset has been deleted, or no longer copies another.
+    pub(crate) fn reset(&self) {
         self.0.since_full_sync.store(0, Ordering::Relaxed);
     }
 }

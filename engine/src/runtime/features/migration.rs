@@ -141,6 +141,7 @@ impl<K: Kernel> Core<K> {
                 watches,
                 ..
             } = self;
+            let usage = executor.shard.key_usage(*db, &executor.shard.key(key), now);
             let mut reply = Vec::new();
             executor.run_request(&request, now, &mut reply, kernel.stamp_ns(), || {
                 kernel.stamp_ns()
@@ -189,6 +190,7 @@ impl<K: Kernel> Core<K> {
                 watched,
                 payload: shards::rdb::without_active_times(payload),
                 ttl_ms,
+                usage,
             });
         }
         // A lock holder must not wait for a commit, which may need a write that waits for the lock.

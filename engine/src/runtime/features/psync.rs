@@ -16,6 +16,7 @@ use crate::psync::replica::state::{READ_ONLY, ReadRestriction, Requester};
 use crate::psync::replica::{ReplicaControl, Server};
 use crate::runtime::core::Core;
 use crate::shared_state::SharedState;
+use crate::txn::cut::Cut;
 use base::request::Request;
 use base::slot_map::CoreId;
 use config::settings::{Origin, Settings};
@@ -40,7 +41,6 @@ impl<K: Kernel> Core<K> {
             shard: &mut self.executor.shard,
             effects: &mut self.executor.effects,
             wal: &mut self.executor.journal,
-            scan_lock: &mut self.executor.turnstile,
             metrics: &mut self.executor.metrics,
             settings: &self.executor.settings,
             catalog: &self.shared.catalog,
@@ -60,6 +60,7 @@ impl<K: Kernel> Core<K> {
         for action in actions {
             match action {
                 Action::Close(conn) => self.close(conn),
+                Action::Cut(plan) => self.send_cut(&Cut::FullSync(plan)),
                 Action::Defer(from, message) => self.transfer.defer_psync_message(from, message),
                 Action::ReportReplicas {
                     handle,
@@ -223,6 +224,7 @@ impl<K: Kernel> Core<K> {
         if requester.handle().is_some() {
             tracing::info!(target: "engine::psync::replica::state", "promoted to primary");
         }
+        self.shared.following.skipped().reset();
         let settings = self.change_primary(None);
         let (handle, then): (_, OnGathered<K>) = match requester {
             Requester::Failover => return self.with_psync(|psync| psync.finish_revert()),

@@ -264,7 +264,7 @@ impl<K: Kernel> Core<K> {
             }
             Step::Follow => member!(self).follow(),
             Step::BeginLoad => {
-                self.with_psync(|psync| psync.cancel_full_sync());
+                self.with_psync(|psync| psync.abort_full_sync());
                 member!(self).begin_load(self.shared.clone());
             }
             Step::Load => {

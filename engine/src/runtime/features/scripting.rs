@@ -14,7 +14,6 @@ use base::request::Request;
 use base::slot_map::CoreId;
 use netio::{ConnId, Kernel};
 use scripts::Digest;
-use shards::rdb::encode_functions;
 use shards::wal::Lsn;
 use wire::Reply;
 
@@ -114,14 +113,7 @@ impl<K: Kernel> Core<K> {
         );
         if !steps.is_empty() {
             let library_version = self.functions.store(&steps, shard, journal, now);
-            effects.record_libraries(request.args(), || {
-                let mut payload = Vec::new();
-                encode_functions(
-                    shard.libraries().iter().map(|(_, code)| &code[..]),
-                    &mut payload,
-                );
-                payload
-            });
+            effects.record_libraries(request.args());
             match self.functions.uncommitted_lsn(journal) {
                 Lsn(0) => self.shared.scripts.put_libraries(library_version, steps),
                 until => self.after_commit(until, CommitWaiter::Libraries(library_version, steps)),

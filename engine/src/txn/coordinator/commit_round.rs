@@ -30,6 +30,7 @@ impl<K: Kernel> Core<K> {
                 work: Work::Nothing,
                 cores: 0,
                 part: None,
+                propagated_with: None,
                 now: op.now,
                 loan: transferred_shard,
                 read: None,
@@ -70,6 +71,7 @@ impl<K: Kernel> Core<K> {
         } else {
             None
         };
+        let propagated_with = self.replication.joins_parts(&cores);
         let mut reads_by_core = self.late_reads(&op, &cores);
         let pushes = self.push_group(&mut op, cores.len());
         let has_key_locks = matches!(op.strategy, Strategy::Split(_) | Strategy::Dependent);
@@ -84,6 +86,7 @@ impl<K: Kernel> Core<K> {
                     .unwrap_or_else(Work::acknowledge_only),
                 cores: cores.len(),
                 part: part.clone(),
+                propagated_with,
                 now,
                 loan: transferred_shard,
                 read: reads_by_core.remove(&core),

@@ -137,6 +137,7 @@ impl<K: Kernel> Core<K> {
             work,
             cores: core_count,
             part,
+            propagated_with,
             now: operation_ms,
             loan: transferred_shard,
             read,
@@ -156,12 +157,18 @@ impl<K: Kernel> Core<K> {
             let wal = &mut self.executor.journal;
             self.txn.barriers.begin_part(self.id, wal, tag, now);
         }
-        if let Some(shard) = transferred_shard {
-            self.reinstall_shard(*shard);
+        match transferred_shard {
+            // Its part began with the transfer.
+            Some(shard) => self.reinstall_shard(*shard),
+            None if propagated_with.is_some() => self.executor.effects.begin_part(),
+            None => {}
         }
         let (output, written_lsn) = self.runner().apply_granted(id, core_count, &work, now);
         if is_part {
             self.executor.journal.end_part(now);
+        }
+        if let Some(cores) = propagated_with {
+            self.executor.effects.end_part(id, cores);
         }
 
         // Unlocking before the commit is safe: whatever builds on this part follows it in the WAL,

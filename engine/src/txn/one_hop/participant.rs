@@ -90,6 +90,12 @@ impl<K: Kernel> Core<K> {
             let wal = &mut self.executor.journal;
             self.txn.barriers.begin_part(self.id, wal, tag, now);
         }
+        let propagated_with = txn
+            .propagated_with
+            .filter(|(_, cores)| cores.contains(self.id));
+        if propagated_with.is_some() {
+            self.executor.effects.begin_part();
+        }
         let mut output = self.txn.take_buffer();
         let Core {
             executor,
@@ -108,6 +114,9 @@ impl<K: Kernel> Core<K> {
         executor.granted = false;
         if is_tagged {
             self.executor.journal.end_part(now);
+        }
+        if let Some((id, cores)) = propagated_with {
+            self.executor.effects.end_part(id, cores);
         }
         if let Some(group) = &txn.pushes {
             self.run_key_hooks_in(group.clone(), None);

@@ -173,7 +173,7 @@ const COMMANDS: &[Row] = &[
             "[option value]...",
             "Reports a replica's capabilities and offset to its primary.",
         ),
-    Row::new("replicaof", 3, Engine)
+    Row::new("replicaof", -3, Engine)
         .about("5.0.0", "O(1)")
         .flags(&[
             Flags::ADMIN,
@@ -185,7 +185,7 @@ const COMMANDS: &[Row] = &[
         .action(Action::ReplicaOf)
         .databases(ALL_DATABASES)
         .docs(
-            "(host port | NO ONE)",
+            "(host port | NO ONE [FORCE])",
             "Replicates from another server, or stops replicating with NO ONE.",
         ),
     Row::new("restore-asking", -4, Shard(dump::restore))
@@ -199,6 +199,7 @@ const COMMANDS: &[Row] = &[
         .categories(&[Category::Keyspace, Category::Dangerous])
         .key(1, OVERWRITE)
         .writes(Form::Outcome, Events::Write(Classes::GENERIC, "restore"))
+        .sets_tags(dump::restores_tags)
         .docs(
             "key ttl serialized-value [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency] \
              [USES count]",
@@ -238,7 +239,7 @@ const COMMANDS: &[Row] = &[
             "[NOSAVE | SAVE] [NOW] [FORCE] [ABORT] [SAFE] [FAILOVER]",
             "Stops the server gracefully.",
         ),
-    Row::new("slaveof", 3, Engine)
+    Row::new("slaveof", -3, Engine)
         .about("1.0.0", "O(1)")
         .flags(&[
             Flags::ADMIN,
@@ -249,7 +250,7 @@ const COMMANDS: &[Row] = &[
         .attributes(&[Attribute::Audited])
         .action(Action::ReplicaOf)
         .databases(ALL_DATABASES)
-        .docs("(host port | NO ONE)", "Legacy alias of REPLICAOF."),
+        .docs("(host port | NO ONE [FORCE])", "Legacy alias of REPLICAOF."),
     Row::container("slowlog", "2.2.12", SLOWLOG).docs("", "Inspects the log of slow commands."),
     Row::new("swapdb", 3, Shard(keys::swapdb))
         .about("4.0.0", "O(1)")

@@ -416,3 +416,43 @@ fn only_unscanned_databases_force_a_restart() {
     shard.swap(Db(0), Db(1));
     assert_eq!(shard.snapshot_step(1, 1, &mut Vec::new()), Step::Restart);
 }
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(48))]
+
+    #[test]
+    fn a_cut_has_every_partition_as_of_its_start(
+        before in prop::collection::vec(change(), 0..200),
+        during in prop::collection::vec(change(), 0..300),
+    ) {
+        use crate::shard::CutUser::FullSync;
+        let (mut shard, mut now) = (shard(), START);
+        for (salt, (db, change)) in before.iter().enumerate() {
+            if !matches!(change, Change::Step { .. }) {
+                apply(&mut shard, Db(*db), change, salt, &mut now);
+            }
+        }
+        let used: BTreeSet<PartitionId> =
+            (0..400).map(|key| PartitionId::of(Slot::of(&key_bytes(key)))).collect();
+        let expected: Frozen = used.iter().flat_map(|used| frozen(&shard, *used, now)).collect();
+        shard.begin_cut(FullSync, used.iter().map(|used| (*used, now)));
+        let mut left: VecDeque<PartitionId> = used.into_iter().collect();
+        let (mut scanned, mut early) = (Vec::new(), Vec::new());
+        let rest = std::iter::repeat((0, Change::Step { records: 100, bytes: 1 << 20 }));
+        for (salt, (db, change)) in during.into_iter().chain(rest).enumerate() {
+            let Some(&current) = left.front() else { break };
+            let Change::Step { records, bytes } = change else {
+                apply(&mut shard, Db(db), &change, salt, &mut now);
+                continue;
+            };
+            early.extend(shard.take_cut_items(FullSync, current, 100).into_iter().flat_map(|(_, items)| items));
+            match shard.step_cut(FullSync, current, records, bytes, &mut scanned) {
+                Step::More => {}
+                Step::Done { .. } => _ = left.pop_front(),
+                Step::Restart => panic!("small databases are emitted before they are replaced"),
+            }
+        }
+        prop_assert!(decode(&[scanned, early].concat()) == expected);
+        prop_assert!(!shard.has_scan());
+    }
+}

@@ -443,7 +443,7 @@ fn each_key(entry: &Entry<'_>, take: &mut dyn FnMut(&[u8])) {
         }
         Body::Store { key, .. } | Body::Evict { key } => take(key),
         Body::StoreChange { name, .. } => take(&[b"(store ", name, b")"].concat()),
-        Body::Tick => {}
+        Body::Tick | Body::Cut(_) => {}
     }
 }
 

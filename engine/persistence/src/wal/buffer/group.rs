@@ -239,7 +239,7 @@ impl WalBuffer {
                     is_everything |= keys.len() == before;
                 }
                 Body::Store { key, .. } | Body::Evict { key } => keys.push((entry.db, key.into())),
-                Body::Tick | Body::StoreChange { .. } => {}
+                Body::Tick | Body::Cut(_) | Body::StoreChange { .. } => {}
             }
         }
         if is_everything {

@@ -7,6 +7,7 @@
 
 mod expiry;
 mod group;
+mod order;
 mod parts;
 mod reference;
 mod stores;
@@ -21,6 +22,7 @@ use config::durability::{DurabilityPolicy, Level};
 use expiry::Expiry;
 use group::Group;
 use netio::MonotonicNs;
+use order::Order;
 use parts::Cuts;
 use shards::command::changes::key_of;
 use shards::command::changes::{ChangeRecord, Effect, other_db};
@@ -55,7 +57,7 @@ const LAST_WRITE_SLOTS: usize = 4096;
 const TICK_NS: u64 = 100_000_000;
 
 /// With [`Level::Every`], entries are synced after this time even if the count is not reached.
-const EVERY_SYNC_NS: u64 = 1_000_000_000;
+pub(super) const EVERY_SYNC_NS: u64 = 1_000_000_000;
 
 /// With [`Level::Batch`], entries that no reply waits for are synced after this time. They usually
 /// share the sync of a later entry.
@@ -74,6 +76,8 @@ pub struct Payload {
     pub clock_ms: u64,
     /// When the first entry was appended.
     pub since: MonotonicNs,
+    /// See [`WalBuffer::set_ordered`].
+    pub is_ordered: bool,
 }
 
 impl Payload {
@@ -137,6 +141,7 @@ pub struct WalBuffer {
     last_definition: Lsn,
     expiry: Expiry,
     cuts: Cuts,
+    order: Order,
     part: Option<PartTag>,
     group: Option<Group>,
     /// Whether anything was appended for that part.
@@ -180,6 +185,7 @@ impl Default for WalBuffer {
             last_definition: Lsn(0),
             expiry: Expiry::default(),
             cuts: Cuts::default(),
+            order: Order::default(),
             part: None,
             group: None,
             part_appended: false,
@@ -745,6 +751,9 @@ impl WalBuffer {
         self.last.0 += 1;
         self.appended = true;
         self.ticked = self.now;
+        if self.order.awaits_entry() {
+            self.note_ordered_entry();
+        }
         let filling = &mut self.filling;
         if filling.count == 0 {
             filling.first = self.last;
@@ -771,7 +780,8 @@ impl WalBuffer {
             bytes: std::mem::take(&mut self.spare),
             ..Payload::default()
         };
-        let closed = std::mem::replace(&mut self.filling, next);
+        let mut closed = std::mem::replace(&mut self.filling, next);
+        closed.is_ordered = self.order.is_on();
         self.closed_bytes += closed.bytes.len();
         self.closed.push_back(closed);
     }

@@ -26,7 +26,7 @@ pub struct PartTag {
 }
 
 /// The points at which recovery could truncate this WAL, because another core's part may be
-/// missing.
+/// missing. An entry that needs a [cut](crate::wal::cut) counts as a part.
 #[derive(Debug, Default)]
 pub(super) struct Cuts {
     /// The LSN and append time of the first part that the barrier in progress will commit.
@@ -50,6 +50,11 @@ impl Cuts {
     #[inline]
     pub(super) fn first(&self) -> Option<&(Lsn, MonotonicNs)> {
         self.covered.as_ref().or(self.uncovered.as_ref())
+    }
+
+    /// Makes the entries from `lsn` on wait for the next barrier.
+    pub(super) fn open_at(&mut self, lsn: Lsn, now: MonotonicNs) {
+        self.uncovered.get_or_insert((lsn, now));
     }
 }
 
@@ -124,6 +129,7 @@ impl WalBuffer {
     /// part in this WAL.
     pub fn place_barrier(&mut self) -> Option<Lsn> {
         self.align_frame();
+        self.order.note_barrier();
         let number = self.cuts.last_barrier.0 + 1;
         let taken = self.taken();
         let cuts = &mut self.cuts;

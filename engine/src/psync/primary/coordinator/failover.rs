@@ -14,7 +14,7 @@ pub struct FailoverOptions {
     /// `None` for the first replica that catches up.
     pub(crate) target: Option<Origin>,
     pub(crate) timeout_ms: Option<u64>,
-    /// At the timeout, hand over to the target although it lacks writes.
+    /// Hand over although the target lacks data: what it never gets, or at the timeout any writes.
     pub(crate) is_forced: bool,
 }
 
@@ -114,7 +114,9 @@ impl Coordinator {
             .target
             .clone()
             .filter(|_| is_overdue && options.is_forced);
-        if let Some(successor) = successor.or(forced) {
+        if self.has_omission && !options.is_forced {
+            self.abort_failover("this server has data that replicas do not get");
+        } else if let Some(successor) = successor.or(forced) {
             tracing::info!("FAILOVER: handing over to {successor}");
             self.set_failover_step(Step::HandingOver);
             self.events.push(Event::HandOver(successor));

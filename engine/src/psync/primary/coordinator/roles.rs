@@ -3,10 +3,10 @@
 //!
 //! A replica relays its primary's stream into a backlog. A promotion continues that stream under a
 //! new ID, and a demotion turns this server's own stream into the relayed one. A full sync from a
-//! replica cannot use the relayed stream, because it rewrites the writes that race with its scan.
+//! replica cannot use the relayed stream, because its cut has no offset there.
 
 use super::{AfterFence, Coordinator, History, Stage};
-use crate::psync::primary::Message;
+use crate::psync::primary::{Message, SyncPlan};
 use crate::psync::replica::{LinkUpdate, StreamPosition};
 use base::slot_map::CoreId;
 use config::settings::Origin;
@@ -22,6 +22,8 @@ pub(in crate::psync::primary) enum Event {
     /// The link may start, from this position if there is one. The records are the definitions that
     /// this server shared with its replicas.
     Demoted(Option<StreamPosition>, Option<Records>),
+    /// Send this full sync's cut to every core.
+    Cut(SyncPlan),
     /// [`Coordinator::previous_id`] has changed.
     Branched,
     /// Become a replica of this server, and ask it to take over.

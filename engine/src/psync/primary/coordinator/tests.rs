@@ -71,7 +71,6 @@ fn drain(coordinator: &mut Coordinator) -> (String, String) {
         while let Some(message) = coordinator.next(CoreId(core)) {
             match message {
                 Message::Prepare(number) => arguments.push(format!("{core}:prepare{number}")),
-                Message::Go { number, .. } => arguments.push(format!("{core}:go{number}")),
                 Message::Cancel(number) => arguments.push(format!("{core}:cancel{number}")),
                 Message::Off => arguments.push(format!("{core}:off")),
                 Message::Begin { conn, id, offset } => {
@@ -120,38 +119,38 @@ fn with_online_replica(cores: u16) -> Coordinator {
         coordinator.on_pieces(CoreId(core), vec![Piece::Prepared(1)]);
     }
     for core in 0..cores {
-        coordinator.on_pieces(CoreId(core), vec![Piece::Walked(1)]);
+        coordinator.on_pieces(CoreId(core), vec![Piece::Cut(1), Piece::Walked(1)]);
     }
+    coordinator.take_events();
     coordinator.on_ack(replica(1), 0);
     drain(&mut coordinator);
     coordinator
 }
 
 #[test]
-fn stream_starts_once_every_core_has_prepared() {
+fn stream_starts_at_the_cut() {
     let mut coordinator = coordinator(2);
     coordinator.on_pieces(CoreId(0), writes(0, "nobody "));
     coordinator.on_sync_request(sync_request(1, None), "id1".to_owned());
     assert_eq!(drain(&mut coordinator).0, "0:prepare1 1:prepare1");
+    coordinator.on_pieces(CoreId(0), vec![Piece::Prepared(1)]);
+    assert!(coordinator.take_events().is_empty());
+    coordinator.on_pieces(CoreId(1), vec![Piece::Prepared(1)]);
+    std::assert_matches!(coordinator.take_events()[..], [Event::Cut(_)]);
     coordinator.on_pieces(
         CoreId(0),
-        vec![Piece::Prepared(1), Piece::Commands(chunk(0, "early"))],
+        vec![Piece::Cut(1), Piece::Commands(chunk(3, "db3 "))],
     );
-    coordinator.poll(MonotonicNs(1));
-    assert_eq!(drain(&mut coordinator), (String::new(), String::new()));
+    coordinator.on_pieces(CoreId(1), writes(0, "early"));
     coordinator.on_pieces(
         CoreId(1),
-        vec![Piece::Prepared(1), Piece::Commands(chunk(0, "late "))],
+        vec![Piece::Cut(1), Piece::Commands(chunk(0, "late "))],
     );
-    coordinator.on_pieces(CoreId(0), writes(3, "db3 "));
     coordinator.poll(MonotonicNs(2));
     // `SELECT 0` and five bytes precede the replica's start offset.
     assert_eq!(
         drain(&mut coordinator),
-        (
-            "begin1:id1@28 0:go1 1:go1".to_owned(),
-            "@0 late @3 db3 ".to_owned()
-        )
+        ("begin1:id1@28".to_owned(), "@0 late @3 db3 ".to_owned())
     );
     // The next replica waits until every core has finished its scan.
     coordinator.on_sync_request(sync_request(2, None), "id2".to_owned());
@@ -166,26 +165,55 @@ fn stream_starts_once_every_core_has_prepared() {
     );
 }
 
+/// A part of a write on cores 0 and 1, with commands that have no arguments.
+fn part(number: u64, names: &[&str]) -> Piece {
+    let mut chunk = chunk(0, "");
+    names
+        .iter()
+        .for_each(|name| put_array(&[name.as_bytes()], &mut chunk.bytes));
+    Piece::Part(
+        TxnId {
+            core: CoreId(0),
+            number,
+        },
+        [CoreId(0), CoreId(1)].into_iter().collect(),
+        chunk,
+    )
+}
+
+/// The names of the commands that replica 1 has been sent.
+fn names(coordinator: &mut Coordinator) -> String {
+    coordinator.poll(MonotonicNs(1));
+    let stream = drain(coordinator).1;
+    let names = stream
+        .split_whitespace()
+        .filter(|word| word.starts_with(char::is_alphabetic));
+    names.collect::<Vec<_>>().join(" ")
+}
+
 #[test]
-fn unflushed_writes_precede_the_full_sync_offset() {
-    let mut coordinator = coordinator(2);
-    coordinator.on_sync_request(sync_request(1, None), "id1".to_owned());
+fn the_parts_of_a_write_form_one_transaction() {
+    let mut coordinator = with_online_replica(2);
     coordinator.on_pieces(
         CoreId(0),
-        vec![Piece::Prepared(1), Piece::Commands(chunk(0, "early"))],
+        vec![part(1, &["MULTI", "a", "EXEC", "HPEXPIREAT"]), part(2, &[])],
     );
+    assert_eq!(names(&mut coordinator), "");
+    coordinator.on_pieces(CoreId(1), vec![part(1, &["b"]), part(2, &[])]);
+    assert_eq!(names(&mut coordinator), "MULTI a b EXEC HPEXPIREAT");
+}
+
+#[test]
+fn writes_that_ran_in_opposite_orders_share_a_transaction() {
+    let mut coordinator = with_online_replica(2);
     coordinator.on_pieces(
-        CoreId(1),
-        vec![Piece::Prepared(1), Piece::Commands(chunk(0, "late "))],
+        CoreId(0),
+        vec![part(1, &["a"]), part(2, &["b"]), part(3, &["e"])],
     );
-    coordinator.poll(MonotonicNs(1));
-    assert_eq!(
-        drain(&mut coordinator),
-        (
-            "0:prepare1 begin1:id1@28 0:go1 1:prepare1 1:go1".to_owned(),
-            "@0 late ".to_owned()
-        )
-    );
+    coordinator.on_pieces(CoreId(1), vec![part(2, &["c"])]);
+    assert_eq!(names(&mut coordinator), "");
+    coordinator.on_pieces(CoreId(1), vec![part(1, &["d"]), part(3, &["f"])]);
+    assert_eq!(names(&mut coordinator), "MULTI a b c d EXEC MULTI e f EXEC");
 }
 
 #[test]
@@ -310,7 +338,7 @@ fn gap_drops_replicas_and_changes_the_replication_id() {
 fn swapdb_aborts_a_full_sync_but_keeps_online_replicas() {
     let mut coordinator = with_online_replica(1);
     coordinator.on_sync_request(sync_request(2, None), String::new());
-    coordinator.on_pieces(CoreId(0), vec![Piece::Prepared(2)]);
+    coordinator.on_pieces(CoreId(0), vec![Piece::Prepared(2), Piece::Cut(2)]);
     drain(&mut coordinator);
     coordinator.on_pieces(CoreId(0), everywhere(1, true));
     coordinator.poll(MonotonicNs(1));

@@ -9,7 +9,7 @@ use persistence::scan_lock::ScanLock;
 use persistence::wal::buffer::WalBuffer;
 use shards::command::{COMMANDS_BY_NUMBER, Resolved, keys_of, resolve};
 use shards::wal::Lsn;
-use shards::{KeySeed, PartitionId, ShardConfig, Slot};
+use shards::{KeySeed, ShardConfig};
 use std::sync::Arc;
 use telemetry::latency::LatencyMonitor;
 use telemetry::metrics::Metrics;
@@ -18,7 +18,7 @@ use wire::{Proto, Span, split_words};
 
 const NOW: u64 = 1_700_000_000_000;
 
-/// A single-core executor with propagation enabled and no full sync in progress.
+/// A single-core executor with propagation enabled.
 fn executor() -> Executor {
     let mut executor = Executor {
         shard: Shard::new(ShardConfig {
@@ -48,9 +48,7 @@ fn executor() -> Executor {
         quotas: Default::default(),
     };
     executor.shard.note_expired(true);
-    executor.effects.prepare(1, 0);
-    executor.effects.end_scan();
-    propagated(&mut executor);
+    executor.effects.turn_on(&executor.shard);
     executor
 }
 
@@ -236,116 +234,6 @@ fn expiry_is_propagated_before_the_next_write_to_the_key() {
         propagated(&mut executor),
         "[1] DEL a; APPEND a x; DEL b; DEL c; "
     );
-}
-
-#[test]
-fn writes_to_unscanned_partitions_propagate_the_resulting_value() {
-    let mut executor = executor();
-    let long = "l".repeat(VALUE_BYTES_LONG);
-    run(&mut executor, 0, &format!("SET long {long}"), 0);
-    propagated(&mut executor);
-    executor.effects.prepare(2, 0);
-    check(&mut executor, 0, "INCR n", "Prepared(2); [0] SET n 1");
-    // Until the replica's stream starts, no propagated value counts as known to it.
-    check(
-        &mut executor,
-        0,
-        "APPEND long x",
-        &format!("[0] SET long {long}x"),
-    );
-    check(
-        &mut executor,
-        0,
-        "APPEND long x",
-        &format!("[0] SET long {long}xx"),
-    );
-    executor.effects.note_stream_started();
-    check(&mut executor, 0, "INCR n", "[0] SET n 2");
-    check(
-        &mut executor,
-        0,
-        "APPEND long x",
-        &format!("[0] SET long {long}xxx"),
-    );
-    check(&mut executor, 0, "APPEND long y", "[0] APPEND long y");
-    check(
-        &mut executor,
-        0,
-        "EXPIRE long 60",
-        "[0] PEXPIREAT long <later>",
-    );
-    let PartitionId(partition) = PartitionId::of(Slot::of(b"n"));
-    executor.effects.note_scanned(partition - 1);
-    check(&mut executor, 0, "INCR n", "[0] SET n 3");
-    executor.effects.note_scanned(partition);
-    check(&mut executor, 0, "INCR n", "[0] INCR n");
-    executor.effects.end_scan();
-    check(&mut executor, 0, "DECR n", "[0] DECR n");
-}
-
-#[test]
-fn field_expiry_in_an_unscanned_partition_rewrites_the_hash() {
-    let mut executor = executor();
-    let fields: String = (0..5000).map(|number| format!(" f{number} v")).collect();
-    for line in [
-        "HSET small a 1 b 2",
-        "HPEXPIRE small 50 FIELDS 1 a",
-        &format!("HSET large{fields}"),
-        "HPEXPIRE large 90 FIELDS 2 f7 f8",
-    ] {
-        run(&mut executor, 0, line, 0);
-    }
-    executor.effects.prepare(2, 0);
-    propagated(&mut executor);
-    let mut propagated_at = |after_ms: u64| {
-        executor.shard.tick(NOW + after_ms, 100);
-        executor.report_removals(NOW + after_ms);
-        propagated(&mut executor)
-    };
-    // The snapshot may hold a string for a key that is still a hash here.
-    assert_eq!(
-        propagated_at(50),
-        "[0] MULTI; DEL small; HSET small b 2; EXEC; "
-    );
-    // The same applies to a large hash. It is rewritten once, however many fields expired.
-    let sent = propagated_at(90);
-    assert!(
-        sent.starts_with("[0] MULTI; DEL large; HSET large ")
-            && sent.ends_with("; EXEC; ")
-            && !sent.contains("HDEL"),
-        "{sent}"
-    );
-    assert_eq!(
-        (
-            sent.matches("DEL").count(),
-            sent.matches(" f7 ").count(),
-            sent.matches(" f9 ").count()
-        ),
-        (1, 0, 1)
-    );
-}
-
-#[test]
-fn write_to_an_expired_field_is_not_propagated_twice() {
-    let mut executor = executor();
-    let long = "l".repeat(VALUE_BYTES_LONG);
-    for line in [
-        &format!("HSET h a {long} n 1 m 1"),
-        "HPEXPIRE h 50 FIELDS 2 n m",
-    ] {
-        run(&mut executor, 0, line, 0);
-    }
-    executor.effects.prepare(2, 0);
-    executor.effects.note_stream_started();
-    propagated(&mut executor);
-    run(&mut executor, 0, "HINCRBY h n 5", 60);
-    let sent = propagated(&mut executor);
-    assert!(
-        !sent.contains("HINCRBY") && sent.trim_end_matches("; EXEC; ").ends_with("n 5"),
-        "{sent}"
-    );
-    run(&mut executor, 0, "HINCRBY h n 5", 60);
-    assert_eq!(propagated(&mut executor), "[0] HINCRBY h n 5; ");
 }
 
 #[test]
