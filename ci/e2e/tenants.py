@@ -59,7 +59,7 @@ class Tenants(unittest.TestCase):
         port, other, cpus = reserve_ports(), reserve_ports(), sorted(os.sched_getaffinity(0))
         self.http_port, self.etcd, self.grpc_port, self.rcp_port = port + 1, Etcd(port + 2), other, other + 1
         flags = f"""--requirepass pw --cluster-ports off --http-port {self.http_port} --etcd-port {self.etcd.port}
-            --grpc-port {self.grpc_port} --rcp-port {self.rcp_port} --rcp-max-connections 24""".split()
+            --grpc-port {self.grpc_port} --rcp-port {self.rcp_port} --rcp-max-connections 24 --durability none""".split()
         server = self.enterContext(Server([COREWHEEL, "server"], port=port, cores=f"{cpus[0]},{cpus[-1]}", extra=flags))
         self.etcd.wait_healthy()
         self.server, self.admin = server, self.enterContext(server.client())

@@ -23,6 +23,8 @@ from judge.server import Server
 from judge.sql import SqlServer, outcome
 from judge.suite import run_classes
 
+IN_MEMORY = ["--sql-port", "0", "--durability", "none"]
+
 
 def request(server: SqlServer, path: str, body: object = None, login: str = "default:") -> tuple[int, Any]:
     headers = {"Content-Type": "application/json", "Authorization": "Basic " + base64.b64encode(login.encode()).decode()}
@@ -266,7 +268,7 @@ class Access(unittest.TestCase):
 
     def test_a_missing_program_is_explained(self) -> None:
         with Server(
-            [COREWHEEL, "server"], extra=["--sql-port", "0"], env={"COREWHEEL_SQL": f"{self.folder}/absent"}
+            [COREWHEEL, "server"], extra=IN_MEMORY, env={"COREWHEEL_SQL": f"{self.folder}/absent"}
         ) as server:
             wait_for("the build command", lambda: "cargo build --release --manifest-path sql/Cargo.toml" in server.log())
 
@@ -274,7 +276,7 @@ class Access(unittest.TestCase):
         slow = Path(self.folder, "slow")
         slow.write_text(f"#!/bin/sh\nsleep 5\nexec '{os.environ['COREWHEEL_SQL']}'\n")
         slow.chmod(0o700)
-        with Server([COREWHEEL, "server"], extra=["--sql-port", "0"], env={"COREWHEEL_SQL": str(slow)}) as server:
+        with Server([COREWHEEL, "server"], extra=IN_MEMORY, env={"COREWHEEL_SQL": str(slow)}) as server:
             wait_for("the banner", lambda: "\n  memory " in server.log())
             self.assertRegex(server.log(), r"\n  sql +127\.0\.0\.1:\d+")
 

@@ -410,6 +410,7 @@ impl ServerOptions {
         if !settings.has_plain_port() && settings.tls.port.is_some() {
             self.http_plain.get_or_insert(Switch::Off);
         }
+        self.require_storage(&settings, sources)?;
         let gateway = self.gateway_config(&settings)?;
         settings.door = Some(GatewaySocket::new());
         settings.said_passwords = ConfiguredPasswords {
@@ -680,6 +681,33 @@ pub(super) const HTTP_PORT_ABOVE: u16 = 2000;
 const GRPC_PORT_ABOVE: u16 = 3000;
 
 impl ServerOptions {
+    /// Clients of these protocols take a reply as proof that their write is stored.
+    fn require_storage(
+        &self,
+        settings: &Settings,
+        sources: &ConfigSources,
+    ) -> Result<(), ConfigError> {
+        let durability = self.durability.as_deref().or(sources.text("durability"));
+        if settings.dir.is_some()
+            || durability.is_some_and(|level| level.eq_ignore_ascii_case("none"))
+        {
+            return Ok(());
+        }
+        let ports = [
+            ("sql-port", self.sql_port),
+            ("etcd-port", self.etcd_port),
+            ("rcp-port", self.rcp_port),
+        ];
+        let is_open = |port: &Option<GatewayPort>| matches!(port, Some(GatewayPort::At(_)));
+        match ports.iter().find(|(_, port)| is_open(port)) {
+            Some((name, _)) => Err(ConfigError::Conflict(format!(
+                "clients of --{name} expect their writes to survive a restart; store them with \
+                 --dir PATH, or keep them only in memory with --durability none"
+            ))),
+            None => Ok(()),
+        }
+    }
+
     /// The gateway configuration, or `None` if no gateway is needed.
     fn gateway_config(&self, settings: &Settings) -> Result<Option<GatewayConfig>, ConfigError> {
         let base = settings.port_base();

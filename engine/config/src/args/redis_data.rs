@@ -5,7 +5,6 @@
 //! empty primary wipes its replicas.
 
 use super::{ConfigError, ConfigSources};
-use crate::redis_conf::directives::DATA_FILES;
 use crate::settings::LoadRedisData;
 use crate::settings::Settings;
 use std::path::{Path, PathBuf};
@@ -27,9 +26,11 @@ pub fn redis_data_to_load(
     let is_first_start = settings.dir.is_none() || !exists(&dir.join(NODE_FILE));
     // A node that joins gets its data from the replica set.
     let is_joining = sources.text("join").is_some_and(|peers| !peers.is_empty());
+    // Without either, the working directory has nothing to do with this server.
+    let has_directory = settings.dir.is_some() || sources.has_redis_conf();
     if !is_first_start
         || is_joining
-        || !is_redis_configuration(settings, sources)
+        || !has_directory
         || settings.load_redis_data == LoadRedisData::No
     {
         return Ok(None);
@@ -71,13 +72,6 @@ pub fn redis_data_to_load(
         );
     }
     Ok(Some(path))
-}
-
-/// Whether the configuration is a `redis.conf`, or has the persistence flags of `redis-server`.
-fn is_redis_configuration(settings: &Settings, sources: &ConfigSources) -> bool {
-    let mut persistence = DATA_FILES.into_iter().chain(["appendonly", "save"]);
-    sources.has_redis_conf()
-        || (settings.dir.is_some() && persistence.any(|name| sources.directive(name).is_some()))
 }
 
 fn find_rdb(dir: &Path, sources: &ConfigSources) -> Option<PathBuf> {

@@ -478,7 +478,7 @@ pub static SETTINGS: &[Setting] = &[
     ),
     Setting {
         name: "load-redis-data",
-        summary: "Whether a first start from a redis.conf loads its RDB or AOF. With partial, it \
+        summary: "Whether a first start loads the RDB or AOF in its directory. With partial, it \
             skips what is not supported.",
         kind: REDIS_DATA_MODES,
         get: |s| s.load_redis_data.to_string(),

@@ -96,6 +96,7 @@ pub(crate) fn run(options: DemoOptions) -> ExitCode {
         port: Some(options.port),
         http_port: Some(GatewayPort::At(0)),
         grpc_port: Some(GatewayPort::Off),
+        durability: Some("none".to_owned()),
         etcd_port: Some(GatewayPort::At(0)),
         rcp_port: Some(GatewayPort::At(0)),
         sql_port: crate::sql_process::path()
