@@ -174,13 +174,10 @@ class Pair(unittest.TestCase):
             wait_copied(group)
             [follower] = data_followers(group)
             store = group.root / "backups"
-            self.assertIn("run SAVE first", run_tool("backup", "create", "--dir", follower.dir, "--to", store, status=1))
-
             group.call("SET", "saved", 1)
             wait_copied(group)
-            follower.call("SAVE")
-            group.call("ACL", "SETUSER", "later", "on", "nopass")
             run_tool("backup", "create", "--dir", follower.dir, "--to", store)
+            group.call("ACL", "SETUSER", "later", "on", "nopass")
             restart(*group.nodes)
             self.assertEqual(group.call("GET", "saved"), b"1")
             self.assertIn(b"later", group.call("ACL", "USERS"))

@@ -61,8 +61,7 @@ def snapshot_only(root: Path) -> None:
         saved = json.loads(run_tool("backup", "create", "--dir", data, "--to", store, "--json").splitlines()[0])
         client.call("MSET", "a", "1", "b", "2")
         output = run_tool("backup", "create", "--dir", data, "--to", store, "--json")
-        assert "not in this backup; run SAVE" in output, output
-        assert json.loads(output.splitlines()[0])["until_ms"] == saved["until_ms"]
+        assert json.loads(output.splitlines()[0])["until_ms"] > saved["until_ms"]
         assert server.stop() == 0
     assert "warning" not in run_tool("backup", "verify", "--from", store)
     with serve(data) as (_, client):

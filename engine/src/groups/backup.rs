@@ -97,9 +97,7 @@ pub(crate) async fn create(
     read_map(network).await?;
     if node.replica_set().stream().is_some() {
         return Err(CallError::Refused(
-            "a cluster backup is not available with --replication async; run SAVE and back up each \
-             group"
-                .into(),
+            "a cluster backup is not available with --replication async; back up each group".into(),
         ));
     }
     Control::AwaitCopies

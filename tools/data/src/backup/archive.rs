@@ -12,8 +12,9 @@
 mod gap;
 mod retention;
 
-use super::catalog::{Catalog, FileKind, StoredFile, catalog_names, node_text};
+use super::catalog::{Catalog, FileKind, StoredFile, is_catalog, node_text};
 use super::collect::{Capture, Scope, Source};
+use super::condition::Condition;
 use super::history::{catalogs, unneeded};
 use super::object::checksum;
 use super::store::{Lock, Store};
@@ -161,10 +162,8 @@ impl ArchiveWorker {
     fn upload(&mut self) -> Result<u64, ToolError> {
         let store = Store::make(&self.config.store)?;
         let lock = store.lock()?;
-        // A newer backup may share objects that this upload would replace, and a prune may have
-        // deleted the current catalog.
         if let Some(backup) = &self.backup
-            && newest(&store, &backup.catalog.node)?.as_deref() != Some(&backup.catalog.object())
+            && !backup.can_be_extended(&store)?
         {
             self.backup = None;
         }
@@ -196,13 +195,6 @@ impl ArchiveWorker {
     }
 }
 
-/// The object name of a node's newest catalog.
-fn newest(store: &Store, node: &str) -> Result<Option<String>, ToolError> {
-    Ok(catalog_names(store)?
-        .into_iter()
-        .rfind(|name| name.split('/').next() == Some(node)))
-}
-
 impl ArchiveBackup {
     /// Starts a new backup, uploading every file that no other backup holds.
     fn begin(
@@ -227,7 +219,7 @@ impl ArchiveBackup {
             .map(|catalog| catalog.created_ms)
             .max();
         let created_ms = now_ms().max(newest.map_or(0, |newest| newest + 1));
-        let stored_files = stored_files(&known, &node);
+        let stored_files = stored_files(&Condition::of(store)?, &known, &node);
         let mut catalog = Catalog::new(
             capture.backup_id,
             created_ms,
@@ -255,6 +247,18 @@ impl ArchiveBackup {
             snapshot: capture.snapshot,
             known,
         })
+    }
+
+    /// A newer backup may share objects that an upload would replace, a prune may have deleted the
+    /// catalog, and a verification may have found damage.
+    fn can_be_extended(&self, store: &Store) -> Result<bool, ToolError> {
+        let catalog = &self.catalog;
+        let condition = Condition::of(store)?;
+        let newest = condition
+            .names()
+            .rfind(|name| is_catalog(name) && name.split('/').next() == Some(&catalog.node));
+        let is_sound = |file| condition.is_sound(catalog, file);
+        Ok(newest == Some(&catalog.object()) && catalog.files.iter().all(is_sound))
     }
 
     fn scope(&self) -> Scope {

@@ -229,14 +229,16 @@ fn is_inside(name: &str) -> bool {
 
 /// The names of all catalogs in a store, by node and time.
 pub(crate) fn catalog_names(store: &Store) -> Result<Vec<String>, ToolError> {
-    let is_catalog =
-        |name: &str| name.split('/').nth(2) == Some(CATALOG) && name.matches('/').count() == 2;
     Ok(store
         .objects()?
         .into_iter()
         .map(|object| object.name)
         .filter(|name| is_catalog(name))
         .collect())
+}
+
+pub(super) fn is_catalog(name: &str) -> bool {
+    name.split('/').nth(2) == Some(CATALOG) && name.matches('/').count() == 2
 }
 
 /// A node ID as it appears in object names.

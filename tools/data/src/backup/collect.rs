@@ -53,9 +53,9 @@ pub(crate) struct Capture {
     /// The newest snapshot, if there is one.
     pub(crate) snapshot: Option<u64>,
     /// When that snapshot was started.
-    pub(crate) snapshot_ms: Option<u64>,
+    snapshot_ms: Option<u64>,
     /// Set if some of the server's writes bypass the WAL.
-    pub(crate) unlogged: Option<Unlogged>,
+    unlogged: Option<Unlogged>,
     links: PathBuf,
     _lock: File,
 }
@@ -366,11 +366,21 @@ fn newest_manifest(directory: &DataDir) -> Result<Option<(Manifest, Vec<String>)
     ids.sort_unstable();
     for id in ids.into_iter().rev() {
         let path = directory.manifest(id);
+        let folder = directory.snapshot(id);
         let Some(bytes) = read_present(&path)? else {
             continue;
         };
-        if let Some(complete) = complete_snapshot(&directory.snapshot(id), &bytes)? {
-            return Ok(Some(complete));
+        match complete_snapshot(&folder, &bytes)? {
+            Some(complete) => return Ok(Some(complete)),
+            // The server deletes the manifest first, so this is no compaction in progress.
+            None if path.exists() => {
+                return Err(ToolError::new(format!(
+                    "{} is damaged: a file is missing or has the wrong length; run SAVE, or stop \
+                     the server and run `corewheel check`",
+                    folder.display()
+                )));
+            }
+            None => {}
         }
     }
     Ok(None)

@@ -6,6 +6,7 @@
 
 use super::catalog::{Catalog, catalog_names};
 use super::cluster::{Manifest, group_names, group_store, ids};
+use super::condition::Condition;
 use super::history::{catalogs, unneeded};
 use super::object::transfer;
 use super::remove;
@@ -81,11 +82,7 @@ fn copy_store(source: &Store, target: &Store, totals: &mut Totals) -> Result<(),
         .iter()
         .map(|catalog| (catalog.object(), catalog.clock_ms))
         .collect();
-    let mut present: BTreeMap<String, u64> = target
-        .objects()?
-        .into_iter()
-        .map(|object| (object.name, object.bytes))
-        .collect();
+    let mut present = Condition::of(target)?;
     let mut bar = Progress::new("copy", None, false);
     let errors_before = totals.errors.len();
     for name in catalog_names(source)? {
@@ -136,15 +133,15 @@ fn copy_objects(
     source: &Store,
     target: &Store,
     catalog: &Catalog,
-    present: &mut BTreeMap<String, u64>,
+    present: &mut Condition,
     bar: &mut Progress,
     totals: &mut Totals,
 ) -> Result<(), ToolError> {
     for file in &catalog.files {
         let name = catalog.place(file);
-        if present.get(&name) != Some(&file.stored_bytes) {
+        if !present.is_sound(catalog, file) {
             transfer(source, target, &name, file)?;
-            present.insert(name, file.stored_bytes);
+            present.note_sound(target, &name, file.stored_bytes)?;
             bar.add(file.stored_bytes);
             totals.bytes += file.stored_bytes;
         }

@@ -2,6 +2,7 @@
 //! rules.
 
 use super::catalog::{Catalog, FileKind, StoredFile, catalog_names};
+use super::condition::DAMAGED;
 use super::restore_point::Wanted;
 use super::store::{Store, is_in_backup};
 use crate::ToolError;
@@ -143,7 +144,10 @@ pub(crate) fn unneeded(store: &Store, catalogs: &[Catalog]) -> Result<Vec<String
     let is_ours = |name: &str| is_in_backup(name) && name.ends_with(".zst");
     let names = store.objects()?.into_iter().map(|object| object.name);
     Ok(names
-        .filter(|name| is_ours(name) && !needed.contains(name))
+        .filter(|name| {
+            let object = name.trim_suffix(DAMAGED);
+            is_ours(object) && !needed.contains(object)
+        })
         .collect())
 }
 

@@ -4,8 +4,10 @@ pub mod archive;
 pub(crate) mod catalog;
 pub mod cluster;
 pub(crate) mod collect;
+mod condition;
 mod copy;
 pub(crate) mod dir_store;
+mod fresh_snapshot;
 pub(crate) mod history;
 mod list;
 pub(crate) mod object;
@@ -25,10 +27,12 @@ use base::clock::timestamp;
 use catalog::{Catalog, StoredFile, linked_segment, node_text};
 use clap::{Args, Subcommand};
 use collect::{Capture, Scope, Source};
+use condition::Condition;
 use config::args::{human_bytes, read_given_keys};
 use history::{Keep, catalogs, unneeded};
 use list::{Summary, list};
 use object::{checksum, pack};
+use persistence::data_dir::DataDir;
 use persistence::replica_state::StateFile;
 use prune::prune;
 use std::collections::BTreeMap;
@@ -181,6 +185,7 @@ pub(super) fn create(dir: &Path, to: &str, full: bool) -> Result<Catalog, ToolEr
     }
     refuse_data_directory(to)?;
     let store = Store::make(to)?;
+    fresh_snapshot::ensure(&DataDir::new(dir))?;
     let lock = store.wait_for_lock()?;
     let known = catalogs(&store)?;
     remove(&store, &unneeded(&store, &known)?)?;
@@ -206,7 +211,7 @@ pub(super) fn create(dir: &Path, to: &str, full: bool) -> Result<Catalog, ToolEr
     let stored_files = if full {
         BTreeMap::new()
     } else {
-        stored_files(&known, &node)
+        stored_files(&Condition::of(&store)?, &known, &node)
     };
     catalog.full = full || stored_files.is_empty();
     let mut packed = 0;
@@ -245,20 +250,6 @@ pub(super) fn create(dir: &Path, to: &str, full: bool) -> Result<Catalog, ToolEr
         catalog.files.len(),
         human_bytes(packed_bytes)
     );
-    if let Some(unlogged) = &capture.unlogged {
-        let missing = match capture.snapshot_ms {
-            Some(ms) => format!(
-                "unlogged writes after the snapshot of {} are",
-                timestamp::show(ms)
-            ),
-            None => "there is no snapshot, so unlogged writes are".to_owned(),
-        };
-        eprintln!(
-            "warning: durability is `{}`: {missing} not in this backup; run SAVE first to include \
-             them",
-            unlogged.policy
-        );
-    }
     Ok(catalog)
 }
 
@@ -312,15 +303,21 @@ fn shared_name(path: &str) -> &str {
         .unwrap_or(path)
 }
 
-/// The files in a node's earlier backups, by [`shared_name`], length and checksum.
-pub(super) fn stored_files<'a>(
+/// The sound files in a node's earlier backups, by [`shared_name`], length and checksum.
+fn stored_files<'a>(
+    condition: &Condition,
     known: &'a [Catalog],
     node: &str,
 ) -> BTreeMap<(&'a str, u64, u32), &'a StoredFile> {
     let files = known
         .iter()
         .filter(|catalog| catalog.node == node)
-        .flat_map(|catalog| &catalog.files);
+        .flat_map(|catalog| {
+            catalog
+                .files
+                .iter()
+                .filter(|file| condition.is_sound(catalog, file))
+        });
     files
         .map(|file| ((shared_name(&file.name), file.bytes, file.crc32c), file))
         .collect()

@@ -2,6 +2,7 @@
 
 use super::catalog::{Catalog, StoredFile, catalog_names};
 use super::cluster::{self, Manifest};
+use super::condition::Condition;
 use super::list::{Parts, Summary};
 use super::object::{UnpackError, unpack};
 use super::replay;
@@ -131,6 +132,7 @@ fn check(
     }
     let mut bar = Progress::of_bytes("verify", objects.values().map(|file| file.bytes).sum());
     let mut damaged = BTreeSet::new();
+    let mut condition = Condition::of(store)?;
     for ((name, ..), file) in &objects {
         let unpacked = unpack(
             store,
@@ -140,13 +142,19 @@ fn check(
             Path::new("nowhere"),
             &mut bar,
         );
-        match unpacked {
-            Ok(()) => {}
+        let recorded = match unpacked {
+            Ok(()) if damaged.contains(name) => Ok(()),
+            Ok(()) => condition.note_sound(store, name, file.stored_bytes),
             Err(UnpackError::Unavailable(error)) => return Err(error),
             Err(UnpackError::Other(error)) => {
                 damaged.insert(name.clone());
                 errors.push(error);
+                condition.note_damaged(store, name)
             }
+        };
+        // Verification needs only read access.
+        if let Err(error) = recorded {
+            eprintln!("{error}; make the next backup with --full");
         }
     }
     drop(bar);
@@ -174,8 +182,11 @@ fn check(
                 .to_owned()
             }
             Some(Err(TrialError::Environment(why))) => {
-                eprintln!("warning: backup {} was not replayed: {why}", catalog.id);
-                "checksums ok".to_owned()
+                errors.push(ToolError::new(format!(
+                    "backup {} was not replayed: {why}; --checksums-only skips that step",
+                    catalog.id
+                )));
+                "NOT REPLAYED: checksums ok".to_owned()
             }
             Some(Err(TrialError::Backup(why))) => {
                 errors.push(ToolError::new(format!("backup {}: {why}", catalog.id)));

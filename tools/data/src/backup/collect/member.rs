@@ -35,7 +35,7 @@ impl Capture {
         // Only a member of an asynchronous group has unlogged data.
         if self.unlogged.is_some() && self.snapshot_ms.is_none() {
             return Err(ToolError::new(
-                "this member of an asynchronous group has no data on disk; run SAVE first"
+                "this member of an asynchronous group has no data on disk; back it up while it runs"
                     .to_owned(),
             ));
         }
