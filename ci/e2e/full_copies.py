@@ -1,0 +1,159 @@
+"""Every full copy is one point in time, while keys are renamed and amounts are moved between shards."""
+
+import contextlib
+import threading
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+from judge import resp
+from judge.commands import wait_loaded
+from judge.polling import wait_for
+from judge.program import resp_server, run_tool
+from judge.server import Server
+from judge.suite import Case, run_functions, temporary_directory
+
+JOBS, ACCOUNTS, BALANCE, FILLERS = 60, 8, 1000, 8000
+# The writer uses a second namespace, so that a policy can make only that one unlogged.
+NAMESPACE = 1
+# Makes a copy of a busy server, and returns its data directory.
+Route = Callable[[Server, Path], Path]
+
+
+def fill(client: resp.Client) -> None:
+    client.call("SELECT", NAMESPACE)
+    client.pipeline_raw([("SET", f"filler:{n}", f"{n:0200}") for n in range(FILLERS)])
+    client.pipeline_raw([("SET", f"new:{n}", n) for n in range(JOBS)])
+    client.pipeline_raw([("SET", f"account:{n}", BALANCE) for n in range(ACCOUNTS)])
+
+
+def write(server: Server, is_over: threading.Event) -> None:
+    with server.client() as client, contextlib.suppress(OSError, resp.Closed):
+        client.call("SELECT", NAMESPACE)
+        old, new = "new", "busy"
+        while not is_over.is_set():
+            for n in range(JOBS):
+                payer, payee = f"account:{n % ACCOUNTS}", f"account:{(n + 3) % ACCOUNTS}"
+                transfer = [("MULTI",), ("DECRBY", payer, n), ("INCRBY", payee, n), ("EXEC",)]
+                client.pipeline_raw([("RENAME", f"{old}:{n}", f"{new}:{n}"), *transfer])
+            old, new = new, old
+
+
+@contextlib.contextmanager
+def busy(server: Server) -> Iterator[None]:
+    is_over = threading.Event()
+    writer = threading.Thread(target=write, args=(server, is_over))
+    writer.start()
+    try:
+        with server.client() as client:
+            client.call("SELECT", NAMESPACE)
+            wait_for("the writer", lambda: client.call("EXISTS", "busy:0"))
+        yield
+    finally:
+        is_over.set()
+        writer.join()
+
+
+def assert_consistent(client: resp.Client) -> None:
+    names = [f"{state}:{n}" for state in ("new", "busy") for n in range(JOBS)]
+    values = client.call("MGET", *names, *(f"account:{n}" for n in range(ACCOUNTS)))
+    assert sorted(int(job) for job in values[: len(names)] if job is not None) == list(range(JOBS)), values
+    assert sum(map(int, values[len(names) :])) == ACCOUNTS * BALANCE, values
+
+
+def backup(_: Server, root: Path) -> Path:
+    run_tool("backup", "create", "--dir", root / "data", "--to", root / "store")
+    run_tool("restore", "--from", root / "store", "--dir", root / "copy")
+    return root / "copy"
+
+
+def snapshot(server: Server, root: Path) -> Path:
+    with server.client() as client:
+        assert client.call("SAVE") == b"OK"
+    return crash(server, root)
+
+
+def crash(server: Server, root: Path) -> Path:
+    server.kill()
+    return root / "data"
+
+
+def sync(server: Server, root: Path) -> Path:
+    """Does what `redis-cli --rdb` does. A first start then loads the file."""
+    with server.client() as client:
+        assert client.call("REPLCONF", "capa", "eof") == client.call("REPLCONF", "rdb-only", 1) == b"OK"
+        client.send(resp.encode(["SYNC"]))
+        while not (header := client.file.readline().strip()):
+            pass
+        assert header.startswith(b"$EOF:"), header
+        mark, data = header.removeprefix(b"$EOF:"), b""
+        while mark not in data:
+            piece = client.file.read1(1 << 16)
+            assert piece, "the file is incomplete"
+            data += piece
+    (root / "copy").mkdir()
+    (root / "copy/dump.rdb").write_bytes(data.partition(mark)[0])
+    return root / "copy"
+
+
+def copy_case(route: Route, durability: str) -> Case:
+    def run() -> None:
+        with temporary_directory() as root:
+            with resp_server("--dir", root / "data", "--durability", durability) as server:
+                wait_loaded(server)
+                with server.client() as client:
+                    fill(client)
+                    if route is crash:
+                        # The crash may lose the newest writes, which must not include these.
+                        assert client.call("WAITAOF", 1, 0, 0) == [1, 0]
+                with busy(server):
+                    copy = route(server, root)
+            with resp_server("--dir", copy, cores=2) as restored, restored.client() as client:
+                wait_loaded(restored)
+                client.call("SELECT", NAMESPACE)
+                assert client.call("DBSIZE") == FILLERS + JOBS + ACCOUNTS
+                assert_consistent(client)
+
+    run.__name__ = f"{route.__name__}_at_{durability.replace(' ', '_')}"
+    return run
+
+
+def replica_reads() -> None:
+    with resp_server() as primary, resp_server(cores=2) as replica, primary.client() as source, replica.client() as client:
+        fill(source)
+        client.call("SELECT", NAMESPACE)
+        with busy(primary):
+            client.call("REPLICAOF", "127.0.0.1", primary.port)
+            wait_for("the full sync", lambda: resp.info(client)["master_link_status"] == "up")
+            for _ in range(300):
+                assert_consistent(client)
+
+
+def crash_keeps_a_prefix() -> None:
+    """One client increments keys on all shards in turn."""
+    keys = [f"counter:{n}" for n in range(6)]
+    with temporary_directory() as root:
+        for crashes in range(1, 5):
+            with resp_server("--dir", root, "--durability", "periodic") as server, server.client() as client:
+                wait_loaded(server)
+                counts = [int(count or 0) for count in client.call("MGET", *keys)]
+                assert counts == sorted(counts, reverse=True) and counts[0] - counts[-1] <= 1, counts
+                client.call("MSET", *(word for key in keys for word in (key, 0)))
+                for _ in range(40 * crashes):
+                    client.pipeline_raw([("INCR", key) for key in keys] * 10)
+                client.send(b"".join(resp.encode(("INCR", key)) for key in keys) * 100)
+                server.kill()
+
+
+ROUTES: list[tuple[Route, str]] = [
+    (backup, "batch"),
+    (backup, "periodic"),
+    (backup, "none"),
+    (backup, "batch 1=none"),
+    (snapshot, "none"),
+    (snapshot, "batch 1=none"),
+    (crash, "periodic"),
+    (sync, "none"),
+]
+
+if __name__ == "__main__":
+    run_functions([*(copy_case(*row) for row in ROUTES), replica_reads, crash_keeps_a_prefix], threads=2)
