@@ -21,7 +21,8 @@ def unpack(fixture: str, root: Path) -> None:
 
 
 def data_files(directory: Path) -> dict[Path, bytes]:
-    return {path: path.read_bytes() for pattern in ("node", "log/*", "snap/*/*") for path in directory.glob(pattern)}
+    paths = (path for pattern in ("node", "log/*", "snap/*/*") for path in directory.glob(pattern))
+    return {path: data for path in paths if (data := path.read_bytes())}
 
 
 def crc32c(data: bytes) -> int:

@@ -333,7 +333,7 @@ fn corrupt_snapshot_falls_back_to_the_previous() {
         let files: Vec<(PathBuf, u64)> = disk(&world)
             .files()
             .into_iter()
-            .filter(|(path, _)| path.starts_with("/data/snap/00000003"))
+            .filter(|(path, bytes)| path.starts_with("/data/snap/00000003") && *bytes > 0)
             .collect();
         let (path, _) = &files[seed as usize % files.len()];
         // Corrupt the first block, after the two copies of the header.

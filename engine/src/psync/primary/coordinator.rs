@@ -2,8 +2,9 @@
 //! time. Runs on core 0.
 //!
 //! Writes are ordered per core. A cross-shard write, a command on the whole keyspace and the cut of
-//! a full sync are barriers: each is handled once all its cores have reached it. The [`History`] allows partial resynchronization. Outgoing
-//! messages are queued per core, up to each replica's output limit.
+//! a full sync are barriers: each is handled once all its cores have reached it. The [`History`]
+//! allows partial resynchronization. Outgoing messages are queued per core, up to each replica's
+//! output limit.
 
 mod failover;
 mod fence;
