@@ -4,9 +4,9 @@
 //! are sent as one pipeline. Invalid input stops the load, after every command before it has been
 //! executed.
 
+use super::bulk_routing::Router;
 use super::confirm::{Danger, danger};
-use super::session::is_streaming;
-use crate::link::Link;
+use super::session::{Session, is_streaming};
 use crate::{ToolError, reply};
 use std::io::{self, BufRead, BufReader};
 use wire::{Args, Limits, Parsed, Partial, REQUEST_BYTES_MAX, Value, parse};
@@ -17,23 +17,31 @@ const READ_BYTES: usize = 32 * 1024;
 
 /// Sends standard input to the server and prints a summary. Returns whether every command
 /// succeeded.
-pub(super) fn load(link: &mut Link, is_confirmed: bool) -> Result<bool, ToolError> {
+pub(super) fn load(session: &mut Session, is_confirmed: bool) -> Result<bool, ToolError> {
     let mut replies = 0u64;
     let mut errors = 0u64;
-    let result = for_each_batch(
-        BufReader::with_capacity(READ_BYTES, decoding::reader(io::stdin())),
-        is_confirmed,
-        |batch| {
-            for reply in link.pipeline(&batch.requests, batch.count)? {
-                replies += 1;
-                if let Value::Error(text) = reply {
-                    errors += 1;
-                    eprintln!("command {replies}: {}", reply::harmless(&text));
-                }
-            }
+    let mut count = |reply: Value| {
+        replies += 1;
+        if let Value::Error(text) = reply {
+            errors += 1;
+            eprintln!("command {replies}: {}", reply::harmless(&text));
+        }
+    };
+    let input = BufReader::with_capacity(READ_BYTES, decoding::reader(io::stdin()));
+    let result = if session.follows_redirects() {
+        let mut router = Router::new(session)?;
+        for_each_batch(input, is_confirmed, |batch| {
+            router.send(batch.requests(), &mut count)
+        })
+        .and_then(|()| router.finish())
+    } else {
+        let link = session.link()?;
+        for_each_batch(input, is_confirmed, |batch| {
+            let replies = link.pipeline(&batch.requests, batch.ends.len())?;
+            replies.into_iter().for_each(&mut count);
             Ok(())
-        },
-    );
+        })
+    };
     println!("errors: {errors}, replies: {replies}");
     result.map(|()| errors == 0)
 }
@@ -42,7 +50,8 @@ pub(super) fn load(link: &mut Link, is_confirmed: bool) -> Result<bool, ToolErro
 #[derive(Default)]
 struct Batch {
     requests: Vec<u8>,
-    count: usize,
+    /// Where each request ends.
+    ends: Vec<usize>,
 }
 
 fn for_each_batch(
@@ -67,7 +76,7 @@ fn for_each_batch(
         let mut batch = Batch::default();
         let consumed = batch.fill(&pending, &mut parser, is_confirmed);
         send(&batch)?;
-        sent += batch.count;
+        sent += batch.ends.len();
         let invalid = |reason: &str| ToolError::Usage(format!("command {}: {reason}", sent + 1));
         pending.drain(..consumed.map_err(|reason| invalid(&reason))?);
         if pending.len() > REQUEST_BYTES_MAX {
@@ -96,6 +105,13 @@ fn check_resp_line_end(input: &[u8]) -> Result<(), &'static str> {
 }
 
 impl Batch {
+    fn requests(&self) -> impl Iterator<Item = &[u8]> {
+        let starts = std::iter::once(&0).chain(&self.ends);
+        starts
+            .zip(&self.ends)
+            .map(|(start, end)| &self.requests[*start..*end])
+    }
+
     /// Adds the complete commands at the start of `input` and returns their length.
     fn fill(
         &mut self,
@@ -155,7 +171,7 @@ impl Batch {
             ));
         }
         self.requests.extend_from_slice(request);
-        self.count += 1;
+        self.ends.push(self.requests.len());
         Ok(())
     }
 }
@@ -177,7 +193,7 @@ mod tests {
                 false,
                 |batch| {
                     sent.extend_from_slice(&batch.requests);
-                    count += batch.count;
+                    count += batch.ends.len();
                     Ok(())
                 },
             );

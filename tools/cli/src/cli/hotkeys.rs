@@ -20,14 +20,14 @@ type Ranking = BTreeSet<(Reverse<i64>, Vec<u8>)>;
 
 /// Prints the `count` hottest keys that match the scan's pattern.
 pub(super) fn report(
-    link: &mut Link,
+    links: &mut [Link],
     db: u32,
     scan: &Scan<'_>,
     count: usize,
     format: Format,
 ) -> Result<(), ToolError> {
     // A user who may not run INFO can still scan.
-    let info = Info::parse(&reply::text(&link.call(&["INFO"])?).unwrap_or_default());
+    let info = Info::parse(&reply::text(&links[0].call(&["INFO"])?).unwrap_or_default());
     let policy = info.get("maxmemory_policy");
     let (ranking, unit, scanned) = match policy {
         Some(policy) if !policy.ends_with("-lfu") => {
@@ -38,13 +38,13 @@ pub(super) fn report(
                 )));
             }
             (
-                by_request_rate(link, db, scan)?,
+                by_request_rate(links, db, scan)?,
                 "requests per second, estimated from samples",
                 None,
             )
         }
         _ => {
-            let (ranking, scanned) = by_lfu_counter(link, scan, count)?;
+            let (ranking, scanned) = by_lfu_counter(links, scan, count)?;
             (ranking, "logarithmic LFU counter", Some(scanned))
         }
     };
@@ -69,9 +69,11 @@ pub(super) fn report(
     write_out(text)
 }
 
-fn by_request_rate(link: &mut Link, db: u32, scan: &Scan<'_>) -> Result<Ranking, ToolError> {
+fn by_request_rate(links: &mut [Link], db: u32, scan: &Scan<'_>) -> Result<Ranking, ToolError> {
     let mut ranking = Ranking::new();
-    for entry in reply::parts(&link.ask(SAMPLED_KEYS)?) {
+    let samples = links.iter_mut().map(|link| link.ask(SAMPLED_KEYS));
+    let samples: Vec<Value> = samples.collect::<Result<_, _>>()?;
+    for entry in samples.iter().flat_map(reply::parts) {
         let number = |name| {
             reply::field(entry, name)
                 .and_then(reply::number)
@@ -90,7 +92,7 @@ fn by_request_rate(link: &mut Link, db: u32, scan: &Scan<'_>) -> Result<Ranking,
         // The server applies the pattern, so that it means the same in every mode.
         let sampled: BTreeSet<&[u8]> = ranking.iter().map(|(_, key)| &key[..]).collect();
         let mut matching = BTreeSet::new();
-        scan.for_each_page(link, |_, keys| {
+        scan.for_each_page(links, |_, keys| {
             let found = keys.iter().filter(|key| sampled.contains(*key));
             matching.extend(found.map(|key| key.to_vec()));
             Ok(())
@@ -102,13 +104,13 @@ fn by_request_rate(link: &mut Link, db: u32, scan: &Scan<'_>) -> Result<Ranking,
 
 /// Also returns the number of keys scanned.
 fn by_lfu_counter(
-    link: &mut Link,
+    links: &mut [Link],
     scan: &Scan<'_>,
     count: usize,
 ) -> Result<(Ranking, usize), ToolError> {
     let mut ranking = Ranking::new();
     let mut scanned = 0;
-    scan.for_each_page(link, |link, keys| {
+    scan.for_each_page(links, |link, keys| {
         let mut requests = Vec::new();
         for key in keys {
             put_request(&mut requests, &[b"OBJECT", b"FREQ", key]);

@@ -27,14 +27,14 @@ pub(super) fn run(session: &mut Session, options: &CliOptions) -> Result<(), Too
     let mut samples = Samples::default();
     if format == Format::Text {
         loop {
-            samples.add(session.retrying(ping)?);
+            samples.add_all(session.retrying(ping)?);
             write_out(samples.show(format))?;
             std::thread::sleep(SAMPLE_DELAY);
         }
     }
     // A script waits for this result, so a lost connection is an error.
     loop {
-        samples.add(ping(session.link()?)?);
+        samples.add_all(ping(session.links()?)?);
         if began.elapsed() >= window {
             return write_out(samples.show(format));
         }
@@ -48,7 +48,7 @@ fn history(session: &mut Session, options: &CliOptions, format: Format) -> Resul
         let began = Instant::now();
         let mut samples = Samples::default();
         while samples.count == 0 || began.elapsed() < window {
-            samples.add(session.retrying(ping)?);
+            samples.add_all(session.retrying(ping)?);
             // JSON has one object per window, and no lines that are not JSON.
             if format != Format::Json {
                 write_out(samples.show(format))?;
@@ -63,10 +63,13 @@ fn history(session: &mut Session, options: &CliOptions, format: Format) -> Resul
     Ok(())
 }
 
-fn ping(link: &mut Link) -> Result<Duration, ToolError> {
-    let began = Instant::now();
-    link.ask("PING")?;
-    Ok(began.elapsed())
+/// One round trip to each server.
+fn ping(links: &mut [Link]) -> Result<Vec<Duration>, ToolError> {
+    let round_trip = |link: &mut Link| {
+        let began = Instant::now();
+        link.ask("PING").map(|_| began.elapsed())
+    };
+    links.iter_mut().map(round_trip).collect()
 }
 
 #[derive(Default)]
@@ -78,6 +81,10 @@ struct Samples {
 }
 
 impl Samples {
+    fn add_all(&mut self, samples: Vec<Duration>) {
+        samples.into_iter().for_each(|sample| self.add(sample));
+    }
+
     fn add(&mut self, sample: Duration) {
         self.min = Some(self.min.map_or(sample, |min| min.min(sample)));
         self.max = self.max.max(sample);

@@ -5,15 +5,18 @@
 
 mod argument;
 mod bulk;
+mod bulk_routing;
 mod catalog;
 mod completion;
 mod confirm;
+mod fan_out;
 mod hotkeys;
 mod invocation;
 pub(crate) mod json;
 mod latency;
 mod line;
 mod options;
+mod primaries;
 mod printer;
 mod repl;
 mod scan;
@@ -57,7 +60,7 @@ fn run_mode(options: &CliOptions) -> Result<u8, ToolError> {
     if options.eval.is_some() || !options.command.is_empty() {
         client.run_arguments(options).map(exit_code)
     } else if options.pipe {
-        bulk::load(client.session.borrow_mut().link()?, options.yes).map(exit_code)
+        bulk::load(&mut client.session.borrow_mut(), options.yes).map(exit_code)
     } else if options.scan || options.bigkeys || options.memkeys || options.hotkeys {
         client.scan(options).map(|()| 0)
     } else if options.stat {
@@ -118,14 +121,18 @@ impl Client {
         let format = self.printer.format;
         let mut session = self.session.borrow_mut();
         let db = session.db();
-        let link = session.link()?;
-        if options.scan {
-            scan.list(link, &self.printer)
-        } else if options.hotkeys {
-            hotkeys::report(link, db, &scan, options.hotkeys_count.into(), format)
-        } else {
-            scan.biggest(link, options.memkeys, format)
+        let links = session.links()?;
+        if !self.follows_redirects && primaries::has_only_some_keys(&mut links[0])? {
+            eprintln!("note: this covers one node; add -c for the whole cluster");
         }
+        if options.scan {
+            scan.list(links, &self.printer)?;
+        } else if options.hotkeys {
+            hotkeys::report(links, db, &scan, options.hotkeys_count.into(), format)?;
+        } else {
+            scan.biggest(links, options.memkeys, format)?;
+        }
+        session.check_no_slot_moved()
     }
 
     /// Runs the command given as arguments, applying `--repeat` and `--interval`. Stops at the

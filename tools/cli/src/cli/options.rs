@@ -34,7 +34,7 @@ use std::time::Duration;
 pub struct CliOptions {
     #[command(flatten)]
     pub(super) target: TargetOptions,
-    /// Follow cluster redirects (MOVED, ASK)
+    /// Follow cluster redirects (MOVED, ASK), and cover all primaries in every mode
     #[arg(long, short)]
     pub(super) cluster: bool,
     /// Output format [default: text in a terminal, otherwise raw]
@@ -100,7 +100,7 @@ pub struct CliOptions {
     #[arg(long, short, value_name = "SECONDS", default_value = "0", value_parser = seconds)]
     pub(super) interval: Duration,
     /// Bulk load: pipeline RESP or inline commands from standard input
-    #[arg(long, conflicts_with_all = ["request", "cluster"], help_heading = MODES)]
+    #[arg(long, conflicts_with = "request", help_heading = MODES)]
     pub(super) pipe: bool,
     /// With --pipe: time to wait for a reply; 0 waits indefinitely
     #[arg(

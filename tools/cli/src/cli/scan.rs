@@ -29,8 +29,8 @@ struct TypeSizes {
 
 impl Scan<'_> {
     /// Prints each key.
-    pub(super) fn list(&self, link: &mut Link, printer: &Printer) -> Result<(), ToolError> {
-        self.for_each_page(link, |_, keys| {
+    pub(super) fn list(&self, links: &mut [Link], printer: &Printer) -> Result<(), ToolError> {
+        self.for_each_page(links, |_, keys| {
             keys.iter().try_for_each(|key| match printer.format {
                 // redis-cli does not quote the keys of a scan in CSV format either.
                 Format::Csv => write_out([*key, b"\n"].concat()),
@@ -42,12 +42,12 @@ impl Scan<'_> {
     /// Prints the biggest key of each type, by length or by memory usage.
     pub(super) fn biggest(
         &self,
-        link: &mut Link,
+        links: &mut [Link],
         by_memory: bool,
         format: Format,
     ) -> Result<(), ToolError> {
         let mut types = BTreeMap::new();
-        self.for_each_page(link, |link, keys| {
+        self.for_each_page(links, |link, keys| {
             measure(link, keys, by_memory, &mut types)
         })?;
         if format == Format::Json {
@@ -82,8 +82,18 @@ impl Scan<'_> {
         Ok(())
     }
 
-    /// Visits the keys of each `SCAN` reply. A key may be visited more than once.
+    /// Visits the keys of each `SCAN` reply, with their server. A key may be visited more than once.
     pub(super) fn for_each_page(
+        &self,
+        links: &mut [Link],
+        mut visit: impl FnMut(&mut Link, &[&[u8]]) -> Result<(), ToolError>,
+    ) -> Result<(), ToolError> {
+        links
+            .iter_mut()
+            .try_for_each(|link| self.scan_server(link, &mut visit))
+    }
+
+    fn scan_server(
         &self,
         link: &mut Link,
         mut visit: impl FnMut(&mut Link, &[&[u8]]) -> Result<(), ToolError>,

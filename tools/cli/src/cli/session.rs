@@ -5,18 +5,22 @@
 //! been executed.
 
 use super::confirm::{BYTES_BIG, Danger, KEYS_MEASURED_MAX};
+use super::fan_out;
+use super::primaries::Primaries;
 use crate::format::{bytes, count};
 use crate::info::Info;
 use crate::link::{Link, WaitPolicy};
 use crate::{ToolError, reply};
 use client::Endpoint;
 use client::target::Login;
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
+use wire::slot::Slot;
 use wire::{Code, Redirect, Value};
 
 const NAME: &str = "corewheel-cli";
 /// Maximum redirects per request, in case nodes redirect to each other.
-const REDIRECTIONS_MAX: usize = 5;
+pub(super) const REDIRECTIONS_MAX: usize = 5;
 /// Delay between reconnection attempts.
 const RECONNECT_DELAY: Duration = Duration::from_secs(1);
 
@@ -28,6 +32,8 @@ pub(super) struct Session {
     uses_resp2: bool,
     wait_policy: WaitPolicy,
     link: Option<Link>,
+    /// With `-c`, once something has needed all keys.
+    primaries: Option<Primaries>,
     /// Whether the last connection attempt failed.
     is_disconnected: bool,
     /// Round-trip time of the last request.
@@ -52,6 +58,7 @@ impl Session {
             uses_resp2,
             wait_policy,
             link: None,
+            primaries: None,
             is_disconnected: false,
             took: Duration::ZERO,
             is_in_transaction: false,
@@ -86,15 +93,16 @@ impl Session {
         self.login.db
     }
 
-    /// Calls `probe` until it reaches the server, so that monitoring outlasts a restart.
+    /// Calls `probe` until it reaches the servers, so that monitoring outlasts a restart.
     pub(super) fn retrying<T>(
         &mut self,
-        mut probe: impl FnMut(&mut Link) -> Result<T, ToolError>,
+        mut probe: impl FnMut(&mut [Link]) -> Result<T, ToolError>,
     ) -> Result<T, ToolError> {
         loop {
-            match self.link().and_then(&mut probe) {
+            match self.links().and_then(&mut probe) {
                 Err(error @ ToolError::Unreachable(_)) => {
                     self.link = None;
+                    self.primaries = None;
                     eprintln!("{error}; reconnecting");
                     self.wait_policy.wait(RECONNECT_DELAY)?;
                 }
@@ -122,6 +130,46 @@ impl Session {
         Ok(self.link.as_mut().expect("connected above"))
     }
 
+    /// The connections that together have all keys: with `-c` one to each primary, and otherwise
+    /// the session's own.
+    pub(super) fn links(&mut self) -> Result<&mut [Link], ToolError> {
+        if !self.follows_redirects {
+            return self.link().map(std::slice::from_mut);
+        }
+        // After an error, the connections may have unread replies.
+        let mut known = self.primaries.take();
+        if !known.as_mut().map_or(Ok(false), Primaries::is_current)? {
+            let connect = |endpoint: &Endpoint| self.connect(endpoint, &self.login);
+            known = Some(Primaries::discover(&self.endpoint, connect)?);
+        }
+        self.primaries = known;
+        Ok(&mut self.primaries.as_mut().expect("discovered above").links)
+    }
+
+    /// Fails if slots have moved since [`Session::links`], because a scan may then miss their keys.
+    pub(super) fn check_no_slot_moved(&mut self) -> Result<(), ToolError> {
+        match self
+            .primaries
+            .as_mut()
+            .map_or(Ok(true), Primaries::is_current)?
+        {
+            true => Ok(()),
+            false => Err(ToolError::Refused(
+                "incomplete: the cluster changed meanwhile, so keys may be missing; run this again"
+                    .to_owned(),
+            )),
+        }
+    }
+
+    /// Opens a further connection with the session's login and database.
+    pub(super) fn connect_to(&self, endpoint: &Endpoint) -> Result<Link, ToolError> {
+        self.connect(endpoint, &self.login)
+    }
+
+    pub(super) fn follows_redirects(&self) -> bool {
+        self.follows_redirects
+    }
+
     fn connect(&self, endpoint: &Endpoint, login: &Login) -> Result<Link, ToolError> {
         let mut link = Link::connect(endpoint, login, NAME, self.wait_policy.clone())?;
         if self.uses_resp2 {
@@ -134,6 +182,40 @@ impl Session {
     /// Sends a request and returns its reply, which may be an error.
     pub(super) fn call(&mut self, args: &[Vec<u8>]) -> Result<Value, ToolError> {
         let began = Instant::now();
+        let may_fan_out = self.follows_redirects && !self.is_in_transaction;
+        let mut value = match may_fan_out && fan_out::needs_all_primaries(&args[0]) {
+            true => self.call_all_primaries(args)?,
+            false => self.call_following(args)?,
+        };
+        let is_cross_slot =
+            matches!(&value, Value::Error(text) if Code::of(text) == Code::CrossSlot);
+        if may_fan_out && is_cross_slot && fan_out::is_per_key(&args[0]) {
+            value = self.call_per_key(args)?;
+        }
+        self.took = began.elapsed();
+        self.track_state(args, &value);
+        Ok(value)
+    }
+
+    fn call_all_primaries(&mut self, args: &[Vec<u8>]) -> Result<Value, ToolError> {
+        let links = self.links()?.iter_mut();
+        let replies: Result<Vec<Value>, _> = links.map(|link| link.call(args)).collect();
+        let value = fan_out::combine(replies.inspect_err(|_| self.primaries = None)?);
+        self.check_no_slot_moved()?;
+        Ok(value)
+    }
+
+    /// Keys are grouped by slot, so that the session changes its node less often.
+    fn call_per_key(&mut self, args: &[Vec<u8>]) -> Result<Value, ToolError> {
+        let mut keys = args[1..].to_vec();
+        keys.sort_by_cached_key(|key| Slot::of(key).0);
+        let requests = keys.into_iter().map(|key| [args[0].clone(), key]);
+        let replies: Result<Vec<Value>, _> =
+            requests.map(|one| self.call_following(&one)).collect();
+        replies.map(fan_out::combine)
+    }
+
+    fn call_following(&mut self, args: &[Vec<u8>]) -> Result<Value, ToolError> {
         let mut value = self.call_current_node(args)?;
         for _ in 0..REDIRECTIONS_MAX {
             let Value::Error(text) = &value else { break };
@@ -156,8 +238,6 @@ impl Session {
                 self.call_current_node(args)?
             };
         }
-        self.took = began.elapsed();
-        self.track_state(args, &value);
         Ok(value)
     }
 
@@ -196,7 +276,7 @@ impl Session {
     }
 
     /// Tracks the session state to restore after a reconnect.
-    fn track_state(&mut self, args: &[Vec<u8>], reply: &Value) {
+    pub(super) fn track_state(&mut self, args: &[Vec<u8>], reply: &Value) {
         if let Value::Error(error) = reply {
             self.is_in_transaction &= Code::of(error) != Code::ExecAbort;
             return;
@@ -207,6 +287,7 @@ impl Session {
                     .ok()
                     .and_then(|db| db.parse().ok())
                     .unwrap_or(0);
+                self.primaries = None;
             }
             (b"auth", credentials) => {
                 if let [user, _] = credentials {
@@ -215,11 +296,13 @@ impl Session {
                 self.login.password = credentials.last().cloned();
                 // Reconnect to negotiate RESP3 with the new credentials.
                 self.link = None;
+                self.primaries = None;
             }
             (b"reset", _) => {
                 self.login.db = 0;
                 self.is_in_transaction = false;
                 self.link = None;
+                self.primaries = None;
             }
             (b"multi", _) => self.is_in_transaction = true,
             (b"exec" | b"discard", _) => self.is_in_transaction = false,
@@ -257,10 +340,22 @@ impl Session {
         args: &[Vec<u8>],
         on_message: &mut dyn FnMut(&Value) -> Result<(), ToolError>,
     ) -> Result<(), ToolError> {
-        let link = self.link()?;
-        link.send(args)?;
+        self.link()?.send(args)?;
+        let mut redirections = 0;
         loop {
-            let value = link.next()?;
+            let value = self.link.as_mut().expect("connected above").next()?;
+            // A shard channel belongs to one primary.
+            if let Value::Error(text) = &value
+                && let Some(redirect) = Redirect::parse(text)
+                && self.follows_redirects
+                && redirections < REDIRECTIONS_MAX
+            {
+                redirections += 1;
+                self.endpoint = self.endpoint.follow(&redirect);
+                self.link = None;
+                self.link()?.send(args)?;
+                continue;
+            }
             on_message(&value)?;
             if let Value::Error(_) = value {
                 return Ok(());
@@ -280,6 +375,26 @@ impl Session {
             .filter(|reply| !matches!(reply, Value::Error(_)))
     }
 
+    /// `None` inside a transaction or on any error.
+    fn keys_by_database(&mut self) -> Option<BTreeMap<String, f64>> {
+        if self.is_in_transaction {
+            return None;
+        }
+        let mut keys = BTreeMap::new();
+        for link in self.links().ok()? {
+            let Ok(info) = link.ask("INFO keyspace") else {
+                // The reply may still arrive.
+                self.link = None;
+                self.primaries = None;
+                return None;
+            };
+            for (db, row) in Info::parse(&reply::text(&info)?).numbered("db") {
+                *keys.entry(db.to_string()).or_default() += row.number("keys")?;
+            }
+        }
+        Some(keys)
+    }
+
     /// The confirmation prompt for a destructive request, stating what would be lost; `None` if no
     /// confirmation is needed.
     pub(super) fn confirmation_prompt(
@@ -288,20 +403,16 @@ impl Session {
         args: &[Vec<u8>],
     ) -> Option<String> {
         let endpoint = self.endpoint.clone();
+        let scope = match self.follows_redirects && !self.is_in_transaction {
+            true => format!("{endpoint} and all other primaries of its cluster"),
+            false => endpoint.to_string(),
+        };
         Some(match danger {
             Danger::Everything => {
-                let info = self
-                    .query(&["INFO", "keyspace"])
-                    .and_then(|value| reply::text(&value))
-                    .unwrap_or_default();
-                let info = Info::parse(&info);
-                let keys: Vec<f64> = info
-                    .numbered("db")
-                    .filter_map(|(_, row)| row.number("keys"))
-                    .collect();
+                let keys = self.keys_by_database().unwrap_or_default();
                 format!(
-                    "This deletes all {} keys in {} databases on {endpoint}.",
-                    count(keys.iter().sum()),
+                    "This deletes all {} keys in {} databases on {scope}.",
+                    count(keys.values().sum()),
                     keys.len()
                 )
             }
@@ -314,12 +425,12 @@ impl Session {
                     |keys| format!("all {} keys", count(keys as f64)),
                 );
                 format!(
-                    "This deletes {keys} in database {} on {endpoint}.",
+                    "This deletes {keys} in database {} on {scope}.",
                     self.login.db
                 )
             }
             Danger::Stop => format!("This stops the server at {endpoint}."),
-            Danger::ManyKeys(keys) => format!("This deletes {keys} keys on {endpoint}."),
+            Danger::ManyKeys(keys) => format!("This deletes {keys} keys on {scope}."),
             Danger::Keys => {
                 if self.is_in_transaction {
                     return None;
@@ -340,7 +451,7 @@ impl Session {
                 if total < BYTES_BIG {
                     return None;
                 }
-                format!("This deletes {} of data on {endpoint}.", bytes(total))
+                format!("This deletes {} of data on {scope}.", bytes(total))
             }
         })
     }

@@ -4,6 +4,7 @@ use super::CliOptions;
 use super::printer::{Format, write_out};
 use super::session::Session;
 use crate::info::Info;
+use crate::link::Link;
 use crate::{ToolError, reply};
 use serde::Serialize;
 use std::time::Duration;
@@ -21,9 +22,12 @@ pub(super) fn run(session: &mut Session, options: &CliOptions) -> Result<(), Too
         if index > 0 {
             std::thread::sleep(options.interval_or(INTERVAL));
         }
-        let info = session.retrying(|link| link.ask("INFO"))?;
-        let info = Info::parse(&reply::text(&info).unwrap_or_default());
-        let stats = Stats::of(&info, previous_requests);
+        let read = |link: &mut Link| {
+            let text = reply::text(&link.ask("INFO")?);
+            Ok(Info::parse(&text.unwrap_or_default()))
+        };
+        let infos: Vec<Info> = session.retrying(|links| links.iter_mut().map(read).collect())?;
+        let stats = Stats::of(&infos, previous_requests);
         previous_requests = Some(stats.requests);
         if is_json {
             write_out(serde_json::to_string(&stats).expect("plain fields") + "\n")?;
@@ -51,10 +55,17 @@ struct Stats {
 }
 
 impl Stats {
-    fn of(info: &Info, previous_requests: Option<u64>) -> Stats {
-        let count = |name| info.count(name).unwrap_or(0);
-        let keys: f64 = info
-            .numbered("db")
+    /// The totals of these servers.
+    fn of(infos: &[Info], previous_requests: Option<u64>) -> Stats {
+        let count = |name| {
+            infos
+                .iter()
+                .filter_map(|info| info.count(name))
+                .sum::<u64>()
+        };
+        let keys: f64 = infos
+            .iter()
+            .flat_map(|info| info.numbered("db"))
             .filter_map(|(_, row)| row.number("keys"))
             .sum();
         let requests = count("total_commands_processed");
@@ -65,7 +76,7 @@ impl Stats {
         ];
         let running: Vec<&str> = activities
             .into_iter()
-            .filter(|(field, _)| info.is(field, "1"))
+            .filter(|(field, _)| infos.iter().any(|info| info.is(field, "1")))
             .map(|(_, name)| name)
             .collect();
         Stats {
@@ -110,10 +121,10 @@ mod tests {
 
     #[test]
     fn a_line_sums_the_databases_and_names_background_work() {
-        let info = Info::parse(
+        let info = [Info::parse(
             "used_memory:1572864\nconnected_clients:3\ntotal_commands_processed:50\n\
              total_connections_received:9\nrdb_bgsave_in_progress:1\ndb0:keys=5\ndb3:keys=2\n",
-        );
+        )];
         assert_eq!(
             Stats::of(&info, Some(40)).line(),
             "7          1.50M    3       0       50 (+10)            9           SAVE\n"
