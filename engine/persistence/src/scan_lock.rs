@@ -1,5 +1,5 @@
-//! A fair lock for a shard's point-in-time scan. Snapshots, moves and followers take turns, one partition
-//! at a time.
+//! A fair lock for a shard's point-in-time scan. Snapshots, moves and followers take turns, one
+//! partition at a time.
 
 /// A user of the scan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

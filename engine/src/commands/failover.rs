@@ -15,8 +15,8 @@ use wire::{Args, Reply};
 
 const IN_PROGRESS: &str = "ERR FAILOVER already in progress.";
 const WOULD_LOSE_DATA: &str = "ERR FAILOVER would lose this server's jobs, locks, versioned keys, \
-    state machines or SQL tables, which replicas do not get. Use a replica set, or accept that with \
-    FAILOVER TO host port TIMEOUT ms FORCE.";
+    state machines or SQL tables, which replicas do not get. Use a replica set, or accept that \
+    with FAILOVER TO host port TIMEOUT ms FORCE.";
 
 /// `FAILOVER [TO host port [FORCE]] [ABORT] [TIMEOUT milliseconds]`. Outside a replica set, the
 /// reply only means that the failover has begun, as in Redis.

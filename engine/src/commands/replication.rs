@@ -132,8 +132,8 @@ fn record_handshake<K: Kernel>(
     Ok(())
 }
 
-const LACKS_DATA: &str = "ERR this replica lacks some of its primary's data, which a promotion would \
-    lose; see the log, and use REPLICAOF NO ONE FORCE to accept that";
+const LACKS_DATA: &str = "ERR this replica lacks some of its primary's data, which a promotion \
+    would lose; see the log, and use REPLICAOF NO ONE FORCE to accept that";
 
 fn lacks_data<K: Kernel>(ctx: &CommandContext<'_, K>) -> bool {
     let following = &ctx.shared().following;

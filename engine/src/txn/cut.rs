@@ -1,5 +1,6 @@
 //! Cuts: points of the request order at which every shard does something, with all earlier requests
-//! executed and no later ones. Together, the shards are then in a state that clients could have seen.
+//! executed and no later ones. Together, the shards are then in a state that clients could have
+//! seen.
 
 use crate::mesh::channels::Channel;
 use crate::mesh::message::CoreMessage;

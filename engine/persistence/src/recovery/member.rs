@@ -36,6 +36,7 @@ impl Start {
                     if let Some(newest) = inventory.snapshots.first() {
                         let dir = format!("snap/{}", snapshot_name(newest.id));
                         raft.offer_snapshot(dir, newest.created_ms);
+                        self.server.snapshots().note_unlogged_data();
                     }
                 }
                 raft.start(self.server.initial_snapshot().map(str::to_owned));

@@ -598,7 +598,7 @@ impl Decision {
                         "the WAL had just been enabled, and the base snapshot was incomplete"
                     }
                     Some(_) => {
-                        "they follow an incomplete cross-shard command, so they were never committed"
+                        "they follow an incomplete cross-shard command, and were never committed"
                     }
                     None => "they were not yet durable, and other shards may lack earlier writes",
                 };

@@ -282,7 +282,7 @@ impl Snapshots {
         self.holds_unlogged_data.load(Ordering::Acquire)
     }
 
-    pub(super) fn note_unlogged_data(&self) {
+    pub(crate) fn note_unlogged_data(&self) {
         self.holds_unlogged_data.store(true, Ordering::Release);
     }
 

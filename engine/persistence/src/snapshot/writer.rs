@@ -409,8 +409,8 @@ impl ShardSnapshot {
         }
     }
 
-    /// Moves the old values of later partitions to the spool, and one block of this partition's from
-    /// there to `output`. Returns `false` if it has none left there.
+    /// Moves the old values of later partitions to the spool, and one block of this partition's
+    /// from there to `output`. Returns `false` if it has none left there.
     async fn exchange_old_values(
         &self,
         partition: u16,

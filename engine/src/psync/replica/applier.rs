@@ -235,11 +235,12 @@ impl Applier {
         self.report_skipped(name, why, "from the primary");
     }
 
-    /// Unlike a skipped command, this concerns all replicas alike, so their offsets stay comparable.
+    /// Unlike a skipped command, this concerns all replicas alike, so their offsets stay
+    /// comparable.
     pub(super) fn note_omission(&mut self) {
         if self.skipped.since_full_sync() == 0 {
             tracing::warn!(
-                "the primary has data that replicas do not get, such as jobs, locks or versioned keys"
+                "the primary has data that replicas do not get, such as jobs or locks"
             );
             self.skipped.count();
         }

@@ -73,7 +73,8 @@ impl WalBuffer {
         self.order.cut_due = Some(MonotonicNs(self.now.0 + CUT_AGE_NS));
     }
 
-    /// Places a cut after the newest entry of `core`, and logs it if all other cores have placed it.
+    /// Places a cut after the newest entry of `core`, and logs it if all other cores have placed
+    /// it.
     pub fn place_cut(&mut self, core: CoreId, cut: &WalCut) {
         self.order.cut_due = None;
         // The cut covers its own entry, which therefore needs no further one.
