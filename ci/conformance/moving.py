@@ -53,7 +53,7 @@ class Place:
         """Runs the program to its end and returns what it printed."""
         done = subprocess.run([self.program, *map(str, words)], capture_output=True, text=True, timeout=COMMAND_SECONDS_MAX, check=False,
                               env=dict(os.environ, **(env or {})))
-        assert done.returncode == want, f"{words} ended with {done.returncode}, not {want}:\n{done.stdout}{done.stderr}"
+        assert done.returncode in (want if isinstance(want, tuple) else (want,)), f"{words} ended with {done.returncode}, not {want}:\n{done.stdout}{done.stderr}"
         assert PASSWORD not in done.stdout + done.stderr, "a password was shown"
         return done.stdout + done.stderr
 
@@ -152,7 +152,7 @@ def case_dump(place):
             assert "function libraries: 1 stored, 0 kept" in text, text
             same("functions", libraries(source), libraries(target))
             assert re.search(r"^0 +2006 +2005 +1 +0 +0 +0$", text, re.M), text
-            assert f"verified: {len(was) + 5} keys" in text, text
+            assert f"verified: {len(was) + 4} keys" in text, text
             same("other kinds", collections(source), collections(target))
             now = contents(target)
             assert now.pop((0, b"long")) == (b"mine", -1)
@@ -361,8 +361,8 @@ def case_live(place):
                 env = {"COREWHEEL_FROM_PASSWORD": PASSWORD}
                 writer = Writer(redis, 6)
                 writer.start()
-                text = place.run(*words, env=env)
-                assert re.search(r"^verified: [0-9]+ keys", text, re.M), text
+                text = place.run(*words, env=env, want=(WHOLE, SKIPPED))
+                assert re.search(r"^(verified: .*|incomplete: [^;]*; [^;]*the source kept changing them.)$", text, re.M), text
                 # It went on meanwhile; now we go on too, without reading every key again, and stay.
                 process = subprocess.Popen([place.program, *words, "--follow"], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, env=dict(os.environ, **env))
                 # Stopped before that, it says that it was: equal keys alone do not mean that it knows.
@@ -399,7 +399,8 @@ def case_export(place):
             was = contents(target)
             files = {name: os.path.join(folder, "keys." + name) for name in ("rdb", "jsonl", "csv")}
             for name, file in files.items():
-                text = place.run("export", name, file, "--from", to(ours), env=env)
+                # Only RDB holds the function library.
+                text = place.run("export", name, file, "--from", to(ours), *([] if name == "rdb" else ["--match", "*"]), env=env)
                 assert f"verified: {len(was)} keys" in text, text
             checked = subprocess.run(["redis-check-rdb", files["rdb"]], capture_output=True, text=True, check=False)
             assert checked.returncode == 0 and "RDB looks OK" in checked.stdout, checked.stdout
@@ -424,7 +425,7 @@ def case_export(place):
                 same("there and back", was, contents(target))
             same("collections, there and back", kinds, collections(target))
             assert "--force" in place.run("export", "csv", files["csv"], "--from", to(ours), env=env, want=USAGE)
-            place.run("export", "csv", files["csv"], "--from", to(ours), "--force", env=env)
+            place.run("export", "csv", files["csv"], "--from", to(ours), "--force", "--match", "*", "--dump-column", env=env)
             assert "cannot write" in place.run("export", "csv", os.path.join(folder, "no", "x.csv"), "--from", to(ours), env=env, want=FAILED)
             assert "NOAUTH" in place.run("export", "csv", os.path.join(folder, "x.csv"), "--from", to(ours), want=FAILED)
             assert sorted(os.listdir(folder)) == ["keys.csv", "keys.jsonl", "keys.rdb", "theirs.rdb"], os.listdir(folder)

@@ -2,6 +2,7 @@
 
 import hashlib
 import os
+import re
 import signal
 import subprocess
 import tempfile
@@ -56,8 +57,8 @@ def case_logged_scripts(ours: Server) -> None:
     double = "redis.call('set', 'copy', redis.call('get', KEYS[1]) * 2) redis.call('set', 'suspended', redis.call('pexpiretime', 'm'))"
     commands = [["SET", "m", 1], ["SET", "undeclared", 0], ["EVAL", add, 2, "n", "m", LATER], ["INCR", "n"], ["SCRIPT", "LOAD", double]]
     commands += [["MULTI"], ["EVALSHA", hashlib.sha1(double.encode()).hexdigest(), 1, "n"], ["EXEC"], ["SCRIPT", "FLUSH"]]
-    report = tool("import", aof(ours, "scripts.aof", b"".join(map(resp.encode, commands))), "--to", url(ours))
-    assert "verified: 1 keys; 5 more could not be compared" in report, report
+    report = tool("import", aof(ours, "scripts.aof", b"".join(map(resp.encode, commands))), "--to", url(ours), code=3)
+    assert "incomplete: 1 keys match" in report and "a script may have changed them" in report, report
     assert (run(ours, "MGET n copy undeclared"), run(ours, "PEXPIRETIME m")) == ([b"8", b"16", b"1"], LATER)
     assert int(run(ours, "GET suspended")) > LATER
     assert "command EVAL" in tool("import", aof(ours, "failing.aof", resp.encode(["EVAL", "error('no')", 0])), "--to", url(ours), code=3)
@@ -76,11 +77,10 @@ def case_other_kinds_of_file(ours: Server) -> None:
 
 
 def case_export_names_omitted_data(ours: Server) -> None:
-    def export() -> list[str]:
-        report = tool("export", "jsonl", Path(ours.folder.name, "keys.jsonl"), "--force", "--from", url(ours))
-        return sorted(line.removeprefix("warning: not exported: ") for line in report.splitlines() if "not exported" in line)
-
-    assert export() == []
+    path = Path(ours.folder.name, "keys.jsonl")
+    export = ["export", "jsonl", path, "--force", "--from", url(ours)]
+    assert "not exported" not in tool(*export)
+    path.unlink()
     with ours.client() as client:
         client.call("SELECT", 3)
         client.call("FUNCTION", "LOAD", "#!lua name=one\nredis.register_function('one', function() return 1 end)")
@@ -88,7 +88,10 @@ def case_export_names_omitted_data(ours: Server) -> None:
             assert not isinstance(client.call(*command.split()), resp.Error), command
         assert not isinstance(client.call("SM.DEFINE", "door", 1, '{"states":["shut"],"initial":"shut","transitions":[]}'), resp.Error)
     kinds = ("job queues", "leases and locks", "search indexes", "state machines", "versioned keys")
-    assert export() == ["function libraries, which only the rdb format holds", *(f"{kind} in database 3" for kind in kinds)]
+    omitted = "; ".join(["function libraries, which only the rdb format holds", *(f"{kind} in database 3" for kind in kinds)])
+    assert f"not exported: {omitted}\n" in tool(*export, code=1) and not path.exists()
+    assert f"not exported: {omitted}\n" in tool(*export, "--allow-incomplete", code=3) and path.exists()
+    assert "verified" in tool(*export, "--match", "wanted:*")
 
 
 def case_restricted_user(ours: Server) -> None:
@@ -135,7 +138,7 @@ def case_killed_live_import(ours: Server) -> None:
 
 
 def case_killed_in_the_base(ours: Server) -> None:
-    """The base's keys are overdue and the commands renew them. The target removes them after a kill, so the next run starts over."""
+    """The base's keys are overdue and the commands renew them. The target removes them, so the next run needs the stash or starts over."""
     count = 8000  # More than two runs can send to a paused target.
     with peer("redis-7.0", "--appendonly", "yes") as source, source.client() as client:
         client.call("DEBUG", "SET-ACTIVE-EXPIRE", 0)
@@ -144,21 +147,26 @@ def case_killed_in_the_base(ours: Server) -> None:
         await_info(source, "aof_rewrite_in_progress:0")
         folder = Path(source.folder.name, "appendonlydir")
         max(folder.glob("*.incr.aof")).write_bytes(b"".join(resp.encode(["PERSIST", number]) for number in range(count)))
-        # An interrupted run saves a position in the base. The resumed run is killed.
-        run(ours, "FLUSHALL; CLIENT PAUSE 30000 WRITE")
-        with running_import("expiry is suspended", folder, "--to", url(ours)) as importer:
-            importer.send_signal(signal.SIGINT)
-            assert importer.stderr and "stopping" in importer.stderr.readline()
+        position = Path(f"{folder}.position")
+        for has_stash in (True, False):
+            # An interrupted run saves a position in the base. The resumed run is killed.
+            run(ours, "FLUSHALL; CLIENT PAUSE 30000 WRITE")
+            with running_import("expiry is suspended", folder, "--to", url(ours)) as importer:
+                importer.send_signal(signal.SIGINT)
+                assert importer.stderr and "stopping" in importer.stderr.readline()
+                run(ours, "CLIENT UNPAUSE")
+                assert importer.wait() == 4
+            assert run(ours, "DBSIZE") == 0
+            run(ours, "CLIENT PAUSE 30000 WRITE")
+            with running_import("expiry is suspended", folder, "--to", url(ours)):
+                pass
             run(ours, "CLIENT UNPAUSE")
-            assert importer.wait() == 4
-        assert run(ours, "DBSIZE") > 0
-        run(ours, "CLIENT PAUSE 30000 WRITE")
-        with running_import("expiry is suspended", folder, "--to", url(ours)):
-            pass
-        run(ours, "CLIENT UNPAUSE")
-        wait_strictly("an empty target", lambda: run(ours, "DBSIZE") == 0, WAIT_S)
-        assert "starting over" in tool("import", folder, "--to", url(ours))
-    assert run(ours, "DBSIZE") == count
+            wait_strictly("an empty target", lambda: run(ours, "DBSIZE") == 0, WAIT_S)
+            if not has_stash:
+                # This is the position of a run that was killed after it had put the stashed keys back.
+                position.write_text(re.sub(r"stashed_keys = \d+", "", position.read_text()))
+            assert ("resuming" if has_stash else "starting over") in tool("import", folder, "--to", url(ours))
+            assert run(ours, "DBSIZE") == count
 
 
 def case_restarted_target(_: Server) -> None:
@@ -192,18 +200,25 @@ def case_damaged_file(ours: Server) -> None:
 
 
 def case_interrupted_file(ours: Server) -> None:
-    command = ["import", str(aof(ours, "interrupted.aof", resp.encode(["INCR", "n"]) * 20000)), "--to", url(ours), "--quiet"]
-    run(ours, "CLIENT PAUSE 30000 WRITE")
-    with subprocess.Popen([COREWHEEL, *command], stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True) as importer:
-        try:
-            assert importer.stderr and "expiry is suspended" in importer.stderr.readline()
-            importer.send_signal(signal.SIGINT)
-            assert "stopping" in importer.stderr.readline()
-        finally:
-            run(ours, "CLIENT UNPAUSE")
-        assert "do not expire until" in importer.stderr.read() and importer.wait() == 4
-    tool(*command)
-    assert (run(ours, "PEXPIRETIME k"), run(ours, "GET n")) == (LATER, b"20000")
+    """Keys and fields expire after the signal. The resumed import brings back those that later commands renew."""
+    overdue = [["SET", "renewed", "v", "PXAT", 5], ["HSET", "h", "a", 1, "b", 2], ["HPEXPIREAT", "h", 5, "FIELDS", 1, "a"]]
+    overdue.append(["PEXPIREAT", "h", LATER])
+    renewals = [["PERSIST", "renewed"], ["HPERSIST", "h", "FIELDS", 1, "a"]]
+    tail = b"".join(map(resp.encode, [*overdue, *[["INCR", "n"]] * 20000, *renewals]))
+    for interruption in (signal.SIGINT, signal.SIGTERM):
+        path = aof(ours, "interrupted.aof", tail)
+        run(ours, "CLIENT PAUSE 30000 WRITE")
+        with running_import("expiry is suspended", path, "--to", url(ours), "--quiet") as importer:
+            try:
+                importer.send_signal(interruption)
+                assert importer.stderr and "stopping" in importer.stderr.readline()
+            finally:
+                run(ours, "CLIENT UNPAUSE")
+            assert importer.wait() == 4
+        assert (run(ours, "PEXPIRETIME k"), run(ours, "GET renewed"), run(ours, "HKEYS h")) == (LATER, None, [b"b"])
+        assert "verified: 4 keys" in tool("import", path, "--to", url(ours))
+        assert (run(ours, "MGET n renewed"), run(ours, "HGET h a"), run(ours, "PEXPIRETIME h")) == ([b"20000", b"v"], b"1", LATER)
+        assert not list(path.parent.glob("interrupted.aof.*"))
 
 
 def case_refused_resume(ours: Server) -> None:

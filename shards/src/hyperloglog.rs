@@ -491,6 +491,13 @@ fn tau(mut x: f64) -> f64 {
     }
 }
 
+/// The registers of a valid HyperLogLog, which do not depend on its encoding.
+pub fn registers(value: &[u8]) -> Option<Box<[u8]>> {
+    let mut registers = Registers::default();
+    registers.merge(&Sketch::check(value).ok()?);
+    Some(registers.0)
+}
+
 /// An empty sparse value.
 pub(crate) fn empty() -> Vec<u8> {
     let mut value = vec![0; HEADER_BYTES];

@@ -4,6 +4,7 @@
 mod address;
 mod classify;
 mod handshake;
+mod keyspace;
 mod peer;
 mod requests;
 mod restore;
@@ -12,9 +13,10 @@ mod search;
 pub use address::{Address, Password};
 pub use classify::{CommandClass, replay_arguments};
 pub use handshake::{announce_capabilities, stream_database};
+pub use keyspace::DbSize;
 pub use peer::{Answer, Peer};
 pub use requests::{Next, Requests};
-pub use restore::Storing;
+pub use restore::{Storing, use_count_probe};
 pub use search::{is_repeated_definition, search_definition};
 
 use std::fmt;

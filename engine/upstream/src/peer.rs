@@ -3,6 +3,7 @@
 
 use super::UpstreamError;
 use super::address::{Address, Password};
+use super::keyspace::DbSize;
 use client::{Connector, Endpoint, Error, ReplyReader, Stream, TlsConfig};
 use socket2::SockRef;
 use std::io::{self, BufReader, Read, Write};
@@ -263,19 +264,10 @@ impl<S: Read + Write> Peer<S> {
         }
     }
 
-    /// The key count of each non-empty database.
+    /// The key count of each database that `INFO keyspace` lists. A proxy may list none.
     pub fn key_counts(&mut self) -> Result<Vec<(u32, u64)>, UpstreamError> {
-        let text = self.info("keyspace")?;
-        Ok(text
-            .lines()
-            .filter_map(|line| {
-                let (db, rest) = line.strip_prefix("db")?.split_once(":keys=")?;
-                Some((
-                    db.parse().ok()?,
-                    rest.split(',').next()?.trim().parse().ok()?,
-                ))
-            })
-            .collect())
+        let sizes = DbSize::parse_all(&self.info("keyspace")?);
+        Ok(sizes.iter().map(|size| (size.db, size.keys)).collect())
     }
 
     /// The error for a reply of an unexpected type.

@@ -77,7 +77,8 @@ impl KeyReader {
                 (Answer::Bulk(bytes), Answer::Integer(at_ms @ -1..)) => {
                     (bytes, u64::try_from(*at_ms).ok())
                 }
-                _ => return visit(key, Found::Absent),
+                (Answer::Null, _) | (_, Answer::Integer(-2)) => return visit(key, Found::Absent),
+                _ => return Err(ToolError::new("the source sent an unexpected reply")),
             };
             let decoded = is_dump.then(|| decode(&bytes).ok());
             let value = match &decoded {
@@ -93,6 +94,12 @@ impl KeyReader {
             };
             visit(key, Found::Key(entry, usages[index], bytes.len()))
         };
+        if source.is_corewheel() {
+            // `GET` would omit the attributes of an item.
+            return source.for_each_reply(db, &[b"DUMP"], keys, |index, reply| {
+                visit_reply(index, reply, true)
+            });
+        }
         // Most keys are strings, which `GET` reads without compressing them.
         let mut others = Vec::new();
         source.for_each_reply(db, &[b"GET"], keys, |index, reply| {
@@ -151,23 +158,28 @@ pub(crate) fn type_name(source: &mut Deployment, db: u32, key: &[u8]) -> Result<
     Ok(names.remove(0))
 }
 
-/// The code of the source's function libraries, without duplicates.
-pub(crate) fn read_libraries(source: &mut Deployment) -> Result<Vec<Vec<u8>>, ToolError> {
+/// The code of the source's function libraries, without duplicates. The inner error is the reply
+/// that denies them to this user.
+pub(crate) fn read_libraries(
+    source: &mut Deployment,
+) -> Result<Result<Vec<Vec<u8>>, String>, ToolError> {
     let mut libraries = Vec::new();
     for reply in source.call_each(None, &[b"FUNCTION", b"DUMP"])? {
         let payload = match reply {
             Answer::Bulk(payload) => payload,
             // Functions were added in Redis 7.0.
             Answer::Error(text) if wire::error::is_unknown_command(&text) => break,
-            Answer::Error(text) if Code::of(&text) == Code::NoPerm => {
-                eprintln!("functions are not copied: {text}");
-                break;
-            }
+            Answer::Error(text) if Code::of(&text) == Code::NoPerm => return Ok(Err(text)),
             Answer::Error(text) => return Err(refused(&text)),
             _ => return Err(source.unexpected_reply()),
         };
         let codes = shards::rdb::decode_functions(&payload);
-        for code in codes.map_err(|_| source.unexpected_reply())? {
+        let unreadable = |_| {
+            ToolError::new(
+                "cannot decode the source's FUNCTION DUMP; its RDB version may be too new",
+            )
+        };
+        for code in codes.map_err(unreadable)? {
             // The first line has the name, and a file may hold only one library of each.
             let header = |code: &[u8]| code.split(|byte| *byte == b'\n').next().map(<[u8]>::to_vec);
             let wanted = header(&code);
@@ -179,5 +191,5 @@ pub(crate) fn read_libraries(source: &mut Deployment) -> Result<Vec<Vec<u8>>, To
             }
         }
     }
-    Ok(libraries)
+    Ok(Ok(libraries))
 }

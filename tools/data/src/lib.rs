@@ -94,23 +94,6 @@ impl From<TargetError> for ToolError {
     }
 }
 
-impl Outcome {
-    /// Reports that a cluster has slots without a primary, whose keys were therefore not copied.
-    fn unless_unassigned(self, slots: usize) -> Outcome {
-        if slots == 0 {
-            return self;
-        }
-        eprintln!(
-            "incomplete: {slots} slots of the source have no primary; pass --partial to copy one \
-             server"
-        );
-        match self {
-            Outcome::Whole => Outcome::Skipped,
-            other => other,
-        }
-    }
-}
-
 /// Set when a termination signal arrives.
 #[derive(Clone, Default)]
 pub(crate) struct Stop(Arc<AtomicBool>);

@@ -1,6 +1,7 @@
 //! The servers that hold one dataset: a single server, a primary behind Sentinel, a Redis Cluster,
 //! or Corewheel's groups. Requests follow redirects and are repeated after a failover.
 
+mod keyspace;
 mod locator;
 mod query;
 mod scan;
@@ -13,7 +14,6 @@ use client::Endpoint;
 use locator::{Layout, Locator};
 use shards::Slot;
 use shards::rdb::Dialect;
-use std::collections::BTreeMap;
 use std::thread;
 use std::time::{Duration, Instant};
 use upstream::{Answer, Peer};
@@ -216,6 +216,16 @@ impl Deployment {
 
     pub(crate) fn unassigned_slots(&self) -> usize {
         self.owners.iter().filter(|owner| owner.is_none()).count()
+    }
+
+    /// Describes the slots that have no primary, and whose keys therefore cannot be read.
+    pub(crate) fn unassigned_slots_gap(&self) -> Option<String> {
+        let (slots, role) = (self.unassigned_slots(), self.role);
+        (slots > 0).then(|| {
+            format!(
+                "{slots} slots of the {role} have no primary; pass --partial to read one server"
+            )
+        })
     }
 
     /// The primary that served `key` when the layout was last read.
@@ -523,28 +533,6 @@ impl Deployment {
             Ok(())
         })?;
         Ok(answers)
-    }
-
-    /// The key count of each non-empty database of a node.
-    pub(crate) fn key_counts_of(&mut self, node: NodeId) -> Result<Vec<(u32, u64)>, Failure> {
-        let counts = self.peer(node).map_err(Failure::Transient)?.key_counts();
-        counts.map_err(|error| {
-            self.disconnect(node);
-            Failure::transient(error)
-        })
-    }
-
-    /// The key count of each non-empty database.
-    pub(crate) fn key_counts(&mut self) -> Result<BTreeMap<u32, u64>, ToolError> {
-        self.with_retries(|deployment| {
-            let mut totals = BTreeMap::new();
-            for node in deployment.primaries.clone() {
-                for (db, keys) in deployment.key_counts_of(node)? {
-                    *totals.entry(db).or_default() += keys;
-                }
-            }
-            Ok(totals)
-        })
     }
 
     /// Uses a node's connection, and closes it after an error.

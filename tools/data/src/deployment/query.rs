@@ -174,15 +174,25 @@ impl Deployment {
         db: u32,
         keys: &[Vec<u8>],
     ) -> Result<Vec<Answer>, ToolError> {
+        Ok(self.expiry_times_or_estimates(db, keys)?.0)
+    }
+
+    /// Like [`Deployment::expiry_times`], and returns whether they were computed from `PTTL`.
+    pub(crate) fn expiry_times_or_estimates(
+        &mut self,
+        db: u32,
+        keys: &[Vec<u8>],
+    ) -> Result<(Vec<Answer>, bool), ToolError> {
         let times = self.query(db, &[b"PEXPIRETIME"], keys, |reply| reply)?;
         if !matches!(times.first(), Some(Answer::Error(_))) {
-            return Ok(times);
+            return Ok((times, false));
         }
-        self.query(db, &[b"PTTL"], keys, |reply| match reply {
+        let estimates = self.query(db, &[b"PTTL"], keys, |reply| match reply {
             Answer::Integer(ttl_ms @ 0..) => {
                 Answer::Integer(ttl_ms.saturating_add_unsigned(now_ms()))
             }
             other => other,
-        })
+        })?;
+        Ok((estimates, true))
     }
 }

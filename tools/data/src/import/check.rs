@@ -3,9 +3,11 @@
 
 use super::reference::Reference;
 use super::report::columns;
+use super::verify::{KeyState, UNLISTED};
 use crate::deployment::Deployment;
 use crate::key_filter::KeyFilter;
-use crate::key_reader::{Found, KeyReader};
+use crate::key_reader::{Found, KeyReader, read_libraries};
+use crate::outcome::Ledger;
 use crate::reply::{items, text};
 use crate::server::field;
 use crate::{Outcome, ToolError, search_indexes};
@@ -63,11 +65,18 @@ pub(super) fn run(mut source: Deployment, filter: &KeyFilter) -> Result<Outcome,
     check.settings(&mut source)?;
     check.indexes(&mut source)?;
     check.access(&mut source)?;
+    if let Err(error) = read_libraries(&mut source) {
+        check.add("function libraries".into(), error.to_string());
+    }
     let sample = Sample::take(&mut source, filter)?;
     for (kind, (count, example)) in &sample.unsupported {
         let example = example.escape_ascii();
         let why = format!("{count} of the examined keys, such as \"{example}\", would be skipped");
-        check.add(format!("type {kind}"), why);
+        check.add(kind.clone(), why);
+    }
+    if sample.has_unreadable_format {
+        let why = "the source's DUMP cannot be decoded; its RDB version may be too new";
+        check.add("snapshots and verification".into(), why.into());
     }
     let (product, version) = source.product();
     println!(
@@ -81,13 +90,27 @@ pub(super) fn run(mut source: Deployment, filter: &KeyFilter) -> Result<Outcome,
         human_bytes(sample.estimate()),
         human_bytes(sample.used_bytes)
     );
-    check.print();
-    let is_clean = check.problems.is_empty() && check.unchecked.is_empty();
-    Ok(if is_clean {
-        Outcome::Whole
-    } else {
-        Outcome::Skipped
-    })
+    check.print(source.primaries().len());
+    let mut ledger = sample.ledger;
+    // There is no target to compare with.
+    ledger.waive_comparison();
+    for (count, what) in [
+        (check.problems.len(), "would not work"),
+        (check.unchecked.len(), "could not be checked"),
+    ] {
+        if count > 0 {
+            ledger.gap(format_args!("{count} items {what}"));
+        }
+    }
+    if let Some(gap) = source.unassigned_slots_gap() {
+        ledger.gap(gap);
+    }
+    let judgment = ledger.judge("keys")?;
+    match judgment.outcome {
+        Outcome::Whole => println!("nothing was found that would not work"),
+        _ => println!("{}", judgment.summary),
+    }
+    Ok(judgment.outcome)
 }
 
 impl Check {
@@ -179,9 +202,10 @@ impl Check {
         Ok(())
     }
 
-    fn print(&self) {
+    fn print(&self, primary_count: usize) {
         if !self.carried.is_empty() {
-            println!("\nsettings to carry over:");
+            let scope = if primary_count > 1 { ", per node" } else { "" };
+            println!("\nsettings to carry over{scope}:");
             self.carried.iter().for_each(|line| println!("  {line}"));
         }
         println!();
@@ -190,7 +214,7 @@ impl Check {
             println!("not checked, because the source does not show them: {what}");
         }
         if self.problems.is_empty() {
-            return println!("nothing was found that would not work");
+            return;
         }
         let mut rows = vec![["would not work", "why"].map(str::to_owned)];
         let problems = self.problems.iter();
@@ -213,7 +237,12 @@ struct Sample {
     used_bytes: u64,
     dataset_bytes: u64,
     scanned_keys: u64,
-    /// The count and an example for each type.
+    ledger: Ledger,
+    /// Strings are read with `GET`, so they do not show this.
+    has_unreadable_format: bool,
+    /// The size, database and name of the smallest key that would be imported.
+    smallest: Option<(u64, u32, Vec<u8>)>,
+    /// The count and an example for each type or encoding.
     unsupported: BTreeMap<String, (u64, Vec<u8>)>,
     /// `MEMORY USAGE` of all scanned keys, of those that would be imported, and of those that were
     /// loaded here.
@@ -239,6 +268,8 @@ impl Sample {
         }
         let mut shard = Reference::new(0, 1);
         let empty_bytes = shard.record_bytes();
+        let persistent_before = source.persistent_key_count()?;
+        let mut is_whole_scan = true;
         for node in source.primaries().to_vec() {
             for (db, keys) in source.key_counts_of(node)? {
                 let share = keys.saturating_mul(SAMPLE_KEYS) / sample.total_keys.max(1);
@@ -251,7 +282,17 @@ impl Sample {
                         break;
                     }
                 }
+                is_whole_scan &= cursor == b"0";
             }
+        }
+        // A scan may miss the keys that are written meanwhile.
+        if is_whole_scan && source.persistent_key_count()? == persistent_before {
+            let unlisted = persistent_before.saturating_sub(sample.scanned_keys);
+            sample.ledger.leave_out(unlisted, UNLISTED);
+        }
+        if let Some((_, db, key)) = sample.smallest.take() {
+            sample.has_unreadable_format =
+                KeyState::fetch(source, db, &[key])? == [KeyState::Unsupported];
         }
         sample.own_bytes =
             shard.record_bytes() - empty_bytes + sample.loaded_keys * TABLE_BYTES_PER_KEY;
@@ -272,37 +313,58 @@ impl Sample {
             _ => 0,
         })?;
         let mut to_load = Vec::new();
+        self.ledger.expect(keys.len() as u64);
         for ((key, kind), bytes) in keys.iter().zip(types).zip(sizes) {
             self.scanned_keys += 1;
             self.scanned_bytes += bytes;
             if !filter.includes(key) {
+                self.ledger.excuse(1);
                 continue;
             }
             if let Answer::Status(kind) = kind
                 && !SUPPORTED_TYPES.contains(&kind.as_str())
             {
-                let found = self.unsupported.entry(kind);
-                found
-                    .or_insert_with(|| (0, key[..key.len().min(128)].to_vec()))
-                    .0 += 1;
+                self.leave_out(format!("type {kind}"), key);
                 continue;
             }
             self.included_keys += 1;
             self.included_bytes += bytes;
+            if self
+                .smallest
+                .as_ref()
+                .is_none_or(|(least, ..)| bytes < *least)
+            {
+                self.smallest = Some((bytes, db, key.clone()));
+            }
             if bytes <= VALUE_BYTES_MAX
                 && self.loaded_bytes.max(shard.record_bytes()) < SAMPLE_BYTES
             {
                 self.loaded_bytes += bytes;
                 to_load.push(key.clone());
+            } else {
+                // Only its type is checked.
+                self.ledger.done(1);
             }
         }
-        KeyReader::default().read(source, db, &to_load, |_, found| {
-            let Found::Key(entry, ..) = found else {
-                return Ok(());
-            };
-            self.loaded_keys += 1;
-            shard.store(&Entry { db: 0, ..entry })
+        KeyReader::default().read(source, db, &to_load, |key, found| {
+            match found {
+                Found::Key(entry, ..) => {
+                    self.loaded_keys += 1;
+                    self.ledger.done(1);
+                    shard.store(&Entry { db: 0, ..entry })?;
+                }
+                Found::Absent => self.ledger.excuse(1),
+                Found::Unsupported => self.leave_out("values that cannot be decoded".into(), key),
+            }
+            Ok(())
         })
+    }
+
+    /// Counts a key that an import would skip.
+    fn leave_out(&mut self, what: String, key: &[u8]) {
+        self.ledger.leave_out(1, &what);
+        let example = || (0, key[..key.len().min(128)].to_vec());
+        self.unsupported.entry(what).or_insert_with(example).0 += 1;
     }
 
     /// The bytes that all included keys would take.

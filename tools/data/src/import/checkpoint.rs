@@ -209,14 +209,22 @@ impl PositionFile {
         )))
     }
 
-    /// Removes the file when there is nothing left to resume.
+    /// Removes the file and its stash when there is nothing left to resume.
     pub(crate) fn remove(&self) -> Result<(), ToolError> {
-        match self.0.as_ref().map(fs::remove_file) {
-            Some(Err(error)) if error.kind() != io::ErrorKind::NotFound => Err(ToolError::new(
-                format!("cannot remove the position file: {error}"),
-            )),
-            _ => Ok(()),
+        for path in self.0.iter().cloned().chain(self.stash_path()) {
+            if let Err(error) = fs::remove_file(&path)
+                && error.kind() != io::ErrorKind::NotFound
+            {
+                let path = path.display();
+                return Err(ToolError::new(format!("cannot remove {path}: {error}")));
+            }
         }
+        Ok(())
+    }
+
+    /// Where an interrupted import keeps its [expiring keys](super::stash).
+    pub(super) fn stash_path(&self) -> Option<PathBuf> {
+        Some(self.0.as_ref()?.with_added_extension("keys"))
     }
 
     pub(crate) fn path(&self) -> Option<&Path> {

@@ -11,6 +11,7 @@ use super::commands::{is_script, keys_of_args};
 use super::guard::Guard;
 use super::pipeline::Purpose;
 use crate::deployment::{Deployment, Scan};
+use crate::reply::{items, text};
 use crate::{ToolError, now_ms};
 use serde::{Deserialize, Serialize};
 use shards::rdb::{Entry, Value};
@@ -37,6 +38,7 @@ const _: () = assert!(
 const LIVE_WINDOW_MS: u64 = 60 * 60 * 1000;
 /// How long the scan that advances the horizon may delay the stream at a time.
 const SCAN_SLICE: Duration = Duration::from_millis(20);
+const FIELDS_PER_REQUEST: usize = 1000;
 
 /// Adds `ARGV[2]` to the expiry times of the keys that are before `ARGV[1]`.
 const SUSPEND_KEYS: &[u8] = b"for _, key in ipairs(KEYS) do
@@ -52,10 +54,13 @@ pub(crate) struct Suspension {
     /// Whether any expiry time was replayed.
     pub(super) in_use: bool,
     /// Whether any belonged to a hash field.
-    has_fields: bool,
+    pub(super) has_fields: bool,
     /// The target restores the times when the importer's connection closes.
     #[serde(default)]
     pub(super) is_guarded: bool,
+    /// The number of keys in the [stash](super::stash), while the target may lack them.
+    #[serde(default)]
+    pub(super) stashed_keys: Option<u64>,
 }
 
 /// The real expiry time of a possibly suspended one.
@@ -488,15 +493,18 @@ pub(super) fn read_times<'a>(
         let hashes = keys.iter().zip(is_hash).filter(|(_, is_hash)| *is_hash);
         let hashes: Vec<&Vec<u8>> = hashes.map(|(key, _)| key).collect();
         let names: Vec<Vec<u8>> = hashes.iter().copied().cloned().collect();
-        target.for_each_reply(db, &[b"DUMP"], &names, |index, reply| {
-            let fields = expiring_fields(reply)?.into_iter();
-            times.extend(fields.map(|(field, at_ms)| ExpiryTime {
-                key: hashes[index],
+        let dumped = target.query(db, &[b"DUMP"], &names, expiring_fields)?;
+        for (key, fields) in hashes.into_iter().zip(dumped) {
+            let fields = match fields {
+                Some(fields) => fields,
+                None => ask_for_expiring_fields(target, db, key)?,
+            };
+            times.extend(fields.into_iter().map(|(field, at_ms)| ExpiryTime {
+                key,
                 field: Some(field),
                 at_ms,
             }));
-            Ok(())
-        })?;
+        }
     }
     target.for_each_reply(db, &[b"PEXPIRETIME"], keys, |index, reply| {
         match reply {
@@ -517,28 +525,45 @@ pub(super) fn read_times<'a>(
     Ok(times)
 }
 
-/// The fields that have an expiry time, from the reply to `DUMP`.
-fn expiring_fields(reply: Answer) -> Result<Vec<(Vec<u8>, u64)>, ToolError> {
-    let failed = |error: &str| {
-        ToolError::new(format!(
-            "cannot read field expiry times from the target: {error}"
-        ))
-    };
+/// Fields with their expiry times.
+type ExpiringFields = Vec<(Vec<u8>, u64)>;
+
+/// The fields that have an expiry time, from the reply to `DUMP`. `None` if it cannot be decoded.
+fn expiring_fields(reply: Answer) -> Option<ExpiringFields> {
     let payload = match reply {
         Answer::Bulk(payload) => payload,
-        Answer::Error(error) => return Err(failed(&error)),
-        _ => return Ok(Vec::new()),
+        Answer::Null => return Some(Vec::new()),
+        _ => return None,
     };
-    let value = rdb::decode(&payload).map_err(|error| failed(error.text()))?;
+    let value = rdb::decode(&payload).ok()?;
     let Some(hash) = value.collection() else {
-        return Ok(Vec::new());
+        return Some(Vec::new());
     };
-    Ok(hash
-        .field_expiries()
-        .into_iter()
-        .zip(hash.pairs())
-        .filter_map(|(at_ms, (field, _))| Some((field.to_vec(), at_ms?)))
-        .collect())
+    let fields = hash.field_expiries().into_iter().zip(hash.pairs());
+    let fields = fields.filter_map(|(at_ms, (field, _))| Some((field.to_vec(), at_ms?)));
+    Some(fields.collect())
+}
+
+/// The slow way, for a target that refuses `DUMP` or has a newer RDB version.
+fn ask_for_expiring_fields(
+    target: &mut Deployment,
+    db: u32,
+    key: &[u8],
+) -> Result<ExpiringFields, ToolError> {
+    let names = target.read_key(db, &[b"HKEYS", key])?;
+    let names: Vec<&[u8]> = items(&names).iter().filter_map(text).collect();
+    let mut fields = Vec::new();
+    for names in names.chunks(FIELDS_PER_REQUEST) {
+        let count = names.len().to_string();
+        let request = [&[b"HPEXPIRETIME", key, b"FIELDS", count.as_bytes()], names].concat();
+        let times = target.read_key(db, &request)?;
+        for (name, time) in names.iter().zip(items(&times)) {
+            if let Answer::Integer(at_ms @ 0..) = time {
+                fields.push((name.to_vec(), at_ms.unsigned_abs()));
+            }
+        }
+    }
+    Ok(fields)
 }
 
 #[cfg(test)]

@@ -39,8 +39,8 @@ pub(super) fn run(options: &ImportOptions, stop: Stop) -> Result<Outcome, ToolEr
                 "--hash-key needs a CSV file as the source",
             ));
         }
-        (Some(template), _) => Some(Layout::Table(template)),
-        (None, format) => format.map(Layout::Keys),
+        (Some(template), _) => Some(Layout::Table(template, options.csv)),
+        (None, format) => format.map(|format| Layout::Keys(format, options.csv)),
     };
     let whole = match layout {
         Some(layout) => import.text_file(layout, first, !options.no_verify)?,
@@ -82,8 +82,10 @@ fn begin(
     }
     found.check_filter(&options.filter_identity())?;
     // The target has restored the expiry times of a killed run, so keys that the rest of the files
-    // renew may be gone.
-    let is_cut_short = found.suspension.is_guarded && found.part < parts.files.len();
+    // renew may be gone, unless they are in the stash.
+    let is_cut_short = found.suspension.is_guarded
+        && found.suspension.stashed_keys.is_none()
+        && found.part < parts.files.len();
     let may_lack_keys = is_cut_short && found.suspension.in_use;
     let is_in_base = found.keys.is_some();
     if found.unsure || (may_lack_keys && !is_in_base) {
@@ -232,26 +234,24 @@ impl Import {
         if !parts.is_snapshot() || self.position.suspension.horizon_ms > 0 {
             self.begin_suspension()?;
         }
-        match self.files(parts) {
-            Ok(true) => self
+        let replayed = self.unstash().and_then(|()| {
+            let is_whole = self.files(parts)?;
+            if !is_whole {
+                self.stash()?;
+            }
+            Ok(is_whole)
+        });
+        match replayed {
+            Ok(is_whole) => self
                 .pause()
                 .and_then(|()| self.resume_expiry())
-                .map(|()| true)
+                .and_then(|()| self.save())
+                .map(|()| is_whole)
                 .inspect_err(|error| {
                     if self.position.suspension.in_use {
                         self.guard.warn_not_restored(error);
                     }
                 }),
-            Ok(false) => {
-                self.release_guard()?;
-                self.save()?;
-                if self.position.suspension.in_use {
-                    eprintln!(
-                        "imported keys do not expire until the import is resumed and completes"
-                    );
-                }
-                Ok(false)
-            }
             Err(error) => {
                 self.abort_replay();
                 if error.usage {
@@ -392,7 +392,7 @@ impl Import {
     }
 
     /// Prints the report of a file import.
-    fn conclude(self, whole: bool, verified: bool) -> Result<Outcome, ToolError> {
+    fn conclude(self, whole: bool, verifies: bool) -> Result<Outcome, ToolError> {
         self.progress.end();
         print!("{}", self.position.tally.text());
         if !whole {
@@ -405,9 +405,9 @@ impl Import {
             println!("interrupted; progress is saved in {path}");
             return Ok(Outcome::Stopped);
         }
-        self.print_verification(verified)?;
+        let outcome = self.print_judgment(verifies)?;
         self.file.remove()?;
-        Ok(self.outcome())
+        Ok(outcome)
     }
 
     /// Deletes the keys that the filter includes, in one database or in all.

@@ -65,8 +65,7 @@ impl Import {
         Ok(Guard::Held)
     }
 
-    /// Lets the connection close without effect, because the times are restored or a resumed import
-    /// needs them as they are.
+    /// Lets the connection close without effect, because the times are restored.
     pub(super) fn release_guard(&mut self) -> Result<(), ToolError> {
         if self.guard == Guard::Held {
             let target = self.pipeline.target(&mut self.position.tally)?;

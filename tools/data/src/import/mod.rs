@@ -13,14 +13,17 @@ mod expiry_rules;
 pub(crate) mod files;
 mod from_files;
 mod guard;
+mod header;
 mod live;
 mod options;
 pub(crate) mod pipeline;
 mod reference;
 pub(crate) mod report;
+mod rows;
 mod snapshot;
 pub mod staging;
 pub mod startup;
+mod stash;
 mod table;
 mod text;
 pub(crate) mod verify;
@@ -101,6 +104,8 @@ fn check_flags(options: &ImportOptions, source: &str, is_etcd: bool) -> Result<(
          redis://host:port"
     } else if options.hash_key.is_some() && !is_file {
         "--hash-key needs a CSV file as the source"
+    } else if options.csv != header::CsvOptions::default() && !is_file {
+        "--header-line and --no-quotes need a CSV file as the source"
     } else if options.filter.is_set() && is_etcd {
         "--match and --exclude do not apply to etcd, whose revisions cover all keys"
     } else {
@@ -133,6 +138,8 @@ pub(crate) struct Import {
     /// The scan that suspends the expiry times before a new horizon.
     horizon_scan: Option<Scan>,
     verification: Verification,
+    /// What this run could not read from a live source, besides single keys.
+    gaps: Vec<String>,
     items_seen: u32,
     saved: Instant,
     /// The total size of the completed files.
@@ -160,13 +167,14 @@ impl Import {
         let name = server.sentinel_name().map(str::to_owned);
         position.set_target(name.unwrap_or_else(|| server.endpoint().to_string()))?;
         let target = Deployment::open(server, "target", false, stop.clone())?;
-        let import = Import::over(
+        let mut import = Import::over(
             target,
             stop,
             file,
             position,
             Progress::new("import", bytes, options.quiet),
         )?;
+        import.pipeline.strips_items = options.strip_items;
         let replace = options.existing == Existing::Replace || import.position.replaces_own_keys;
         Ok(Import {
             replace,
@@ -194,6 +202,7 @@ impl Import {
             guard: Guard::NotRequested,
             horizon_scan: None,
             verification: Verification::default(),
+            gaps: Vec::new(),
             pipeline: Pipeline::new(target),
             position,
             file,
@@ -266,24 +275,11 @@ impl Import {
         self.file.save(&self.position)
     }
 
-    pub(super) fn outcome(&self) -> Outcome {
-        if self.position.tally.skipped.is_empty() {
-            Outcome::Whole
-        } else {
-            Outcome::Skipped
-        }
-    }
-
-    fn print_verification(&self, verified: bool) -> Result<(), ToolError> {
-        println!(
-            "{}",
-            if verified {
-                self.verification.summary()?
-            } else {
-                "not verified".into()
-            }
-        );
-        Ok(())
+    /// Prints the last line of the report.
+    fn print_judgment(&self, verifies: bool) -> Result<Outcome, ToolError> {
+        let judgment = self.judge(verifies)?;
+        println!("{}", judgment.summary);
+        Ok(judgment.outcome)
     }
 
     /// Databases that are only named as a destination must appear in the report, which also sizes

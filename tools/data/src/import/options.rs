@@ -1,5 +1,6 @@
 //! The command line of `corewheel import`.
 
+use super::header::CsvOptions;
 use super::table::KeyTemplate;
 use crate::ToolError;
 use crate::key_filter::KeyFilter;
@@ -68,6 +69,9 @@ pub struct ImportOptions {
     #[arg(long, value_name = "TEMPLATE", value_parser = KeyTemplate::parse)]
     pub(super) hash_key: Option<KeyTemplate>,
 
+    #[command(flatten)]
+    pub(super) csv: CsvOptions,
+
     /// The namespace that receives the keys of an etcd source [default: 0].
     #[arg(long, value_name = "NAME")]
     pub(super) namespace: Option<String>,
@@ -87,6 +91,11 @@ pub struct ImportOptions {
     /// Ignore the position file, or discard an unfinished import from etcd, and start over.
     #[arg(long)]
     pub(super) restart: bool,
+
+    /// Import strings without their memcached flags, tags and stale periods, which only Corewheel
+    /// 0.4 and later accepts.
+    #[arg(long)]
+    pub(super) strip_items: bool,
 
     /// Skip comparing the target with the source.
     #[arg(long)]
@@ -119,7 +128,7 @@ const EXAMPLES: &str = "Examples:
     again without --follow
 
 Exit codes: 0 success; 1 import or verification failed; 2 usage error; 3 finished, but some items \
-    were skipped (see the report);
+    were skipped or not compared (see the report);
 4 interrupted by a signal (run the same command to resume).";
 
 impl ImportOptions {
@@ -165,6 +174,7 @@ impl ImportOptions {
     /// Identifies the flags that decide which keys are written.
     pub(super) fn filter_identity(&self) -> String {
         let template = self.hash_key.as_ref().map(|key| format!(" {key:?}"));
-        self.filter.identity() + &template.unwrap_or_default()
+        let csv = (self.csv != CsvOptions::default()).then(|| format!(" {:?}", self.csv));
+        self.filter.identity() + &template.unwrap_or_default() + &csv.unwrap_or_default()
     }
 }

@@ -25,7 +25,7 @@ pub(super) struct Reference {
     /// One key in this many is sampled.
     pub(super) one_in: u64,
     /// Sampled keys whose state depends on an unsampled key, the clock or randomness.
-    unknown: HashSet<Vec<u8>>,
+    pub(super) unknown: HashSet<Vec<u8>>,
     /// A script was not run here, and may have changed any key.
     pub(super) skipped_script: bool,
 }

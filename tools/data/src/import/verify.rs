@@ -2,18 +2,26 @@
 
 use super::Import;
 use super::expiry::real_time;
+use super::pipeline::DbKey;
+use super::report::DbTally;
 use crate::deployment::Deployment;
+use crate::outcome::{Judgment, Ledger};
 use crate::{ToolError, now_ms};
 use shards::Kind;
-use shards::json;
 use shards::rdb::{Value, decode};
+use shards::{hyperloglog, json};
+use std::fmt;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use upstream::Answer;
 
-/// How many differing keys an error names.
-const NAMED_MAX: usize = 10;
 /// Keys and fields that expire this soon are not compared, since two servers' clocks differ.
 const CLOCK_SLACK_MS: u64 = 2000;
+/// How far apart two expiry times may be if one was computed from a TTL and this machine's clock.
+const ESTIMATE_SLACK_MS: u64 = 60_000;
+/// How many changing keys are remembered for a later comparison.
+const CHANGING_KEYS_MAX: usize = 100_000;
+pub(super) const UNLISTED: &str = "the source counts them, but its SCAN does not list them";
+const CHANGING: &str = "the source kept changing them";
 /// Keys per comparison.
 const PAGE_KEYS: usize = 1000;
 
@@ -24,6 +32,8 @@ pub(super) struct Digest {
     persistent: u64,
     /// The expiry time and digest of each expiring hash field, sorted.
     fields: Vec<(u64, u64)>,
+    /// The digest of an item's attributes.
+    item: Option<u64>,
 }
 
 /// Redis stores numbers, whereas Corewheel stores their text: `1.50` there becomes `1.5`.
@@ -59,8 +69,14 @@ impl Digest {
         let mut digest = Digest::default();
         match value {
             // Equal HyperLogLogs can differ in encoding and cached cardinality.
-            Value::String(text) if text.starts_with(b"HYLL") => digest.add("hyperloglog"),
-            Value::String(text) => digest.add(("string", text)),
+            Value::String(text) => match hyperloglog::registers(text) {
+                Some(registers) => digest.add(("hyperloglog", registers)),
+                None => digest.add(("string", text)),
+            },
+            Value::Item(item) => {
+                digest = Digest::of(&Value::String(item.text));
+                digest.item = (!item.attributes().is_empty()).then(|| hash(item.attributes()));
+            }
             Value::Json(document) => digest.add(("json", json_hash(document.root()))),
             Value::Bloom(filter) => digest.add(("bloom", filter.packed())),
             Value::Other(_) => {}
@@ -119,12 +135,14 @@ pub(super) fn hash(item: impl Hash) -> u64 {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum KeyState {
     Absent,
-    /// It holds a type that is not imported.
+    /// Its value has a type or an encoding that cannot be decoded.
     Unsupported,
     /// A part is `None` if it is unknown. A key without an expiry time has `u64::MAX`.
     Present {
         value: Option<Digest>,
         expires_at_ms: Option<u64>,
+        /// The expiry time was computed from a TTL.
+        is_estimate: bool,
     },
 }
 
@@ -133,6 +151,7 @@ impl KeyState {
         KeyState::Present {
             value: Some(Digest::of(value)),
             expires_at_ms: Some(expires_at_ms.map_or(u64::MAX, real_time)),
+            is_estimate: false,
         }
     }
 
@@ -145,6 +164,7 @@ impl KeyState {
         const UNKNOWN: KeyState = KeyState::Present {
             value: None,
             expires_at_ms: None,
+            is_estimate: false,
         };
         let mut states = servers.query(db, &[b"DUMP"], keys, |reply| match reply {
             Answer::Bulk(payload) => decode(&payload)
@@ -170,12 +190,15 @@ impl KeyState {
                 }
             }
         }
-        for (state, reply) in
-            states
-                .iter_mut()
-                .zip(servers.query(db, &[b"PEXPIRETIME"], keys, |reply| reply)?)
-        {
-            if let KeyState::Present { expires_at_ms, .. } = state {
+        let (times, are_estimates) = servers.expiry_times_or_estimates(db, keys)?;
+        for (state, reply) in states.iter_mut().zip(times) {
+            if let KeyState::Present {
+                expires_at_ms,
+                is_estimate,
+                ..
+            } = state
+            {
+                *is_estimate = are_estimates;
                 *expires_at_ms = match reply {
                     Answer::Integer(-1) => Some(u64::MAX),
                     Answer::Integer(at_ms) => Some(real_time(at_ms.max(0) as u64)),
@@ -198,11 +221,25 @@ impl KeyState {
         Ok(states)
     }
 
+    /// The state in the target, which with `--strip-items` gets no item attributes.
+    pub(super) fn imported(mut self, strips_items: bool) -> KeyState {
+        if let KeyState::Present {
+            value: Some(digest),
+            ..
+        } = &mut self
+            && strips_items
+        {
+            digest.item = None;
+        }
+        self
+    }
+
     /// The state once everything due by `time_ms` has expired.
     fn at(mut self, time_ms: u64) -> KeyState {
         if let KeyState::Present {
             value,
             expires_at_ms,
+            ..
         } = &mut self
         {
             if let Some(value) = value {
@@ -222,13 +259,24 @@ impl KeyState {
         use KeyState::{Absent, Present, Unsupported};
         if let (
             Present {
-                expires_at_ms: None,
+                expires_at_ms: expected_ms,
+                is_estimate,
                 ..
             },
-            Present { expires_at_ms, .. },
+            Present {
+                expires_at_ms: found_ms,
+                is_estimate: is_found_estimate,
+                ..
+            },
         ) = (&self, &mut found)
         {
-            *expires_at_ms = None;
+            let is_close = (*expected_ms)
+                .zip(*found_ms)
+                .is_some_and(|(a, b)| a.abs_diff(b) <= ESTIMATE_SLACK_MS);
+            // Otherwise only one of the two might count as expired.
+            if expected_ms.is_none() || (is_close && (*is_estimate || *is_found_estimate)) {
+                *found_ms = *expected_ms;
+            }
         }
         let time_ms = now_ms() + CLOCK_SLACK_MS;
         // A target with data format 1 rounds times after the year 10889.
@@ -240,27 +288,33 @@ impl KeyState {
             }
         };
         match (self.at(time_ms), found.at(time_ms)) {
-            (Unsupported, _) | (Absent, Absent) => Verdict::Ignored,
-            (_, Absent) => Verdict::Differs("missing"),
-            (Absent, _) => Verdict::Differs("should not exist"),
+            (Absent, Absent) => Verdict::Ignored,
+            (Unsupported, _) => Verdict::Unchecked("the source's value cannot be decoded"),
+            (_, Absent) => Verdict::Differs(Difference::Missing),
+            (Absent, _) => Verdict::Differs(Difference::Extra),
+            (_, Unsupported) => Verdict::Unchecked("the target's value cannot be decoded"),
             (
                 Present {
-                    expires_at_ms: Some(a),
+                    value,
+                    expires_at_ms,
                     ..
                 },
                 Present {
-                    expires_at_ms: Some(b),
+                    value: found_value,
+                    expires_at_ms: found_ms,
                     ..
                 },
-            ) if compare_expiry && capped(a) != capped(b) => Verdict::Differs("wrong expiry time"),
-            (Present { value: Some(a), .. }, Present { value: Some(b), .. }) => {
-                if a == b {
-                    Verdict::Equal
-                } else {
-                    Verdict::Differs("wrong value")
+            ) => match (value.zip(found_value), expires_at_ms.zip(found_ms)) {
+                (_, Some((a, b))) if compare_expiry && capped(a) != capped(b) => {
+                    Verdict::Differs(Difference::ExpiryTime)
                 }
-            }
-            _ => Verdict::Exists,
+                (Some((a, b)), _) if a != b => Verdict::Differs(Difference::Value),
+                (None, _) => Verdict::Unchecked("a server refuses DUMP"),
+                (_, None) if compare_expiry => {
+                    Verdict::Unchecked("a server refuses PEXPIRETIME and PTTL")
+                }
+                _ => Verdict::Equal,
+            },
         }
     }
 }
@@ -269,25 +323,49 @@ impl KeyState {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
     Equal,
-    /// It exists, and its value could not be compared.
-    Exists,
-    /// It is absent, as expected.
+    /// It needs no copy: it has expired or was deleted, or the target's own key was kept.
     Ignored,
-    /// Its expected state is unknown.
-    Unchecked,
-    Differs(&'static str),
+    /// It could not be compared, for this reason.
+    Unchecked(&'static str),
+    /// The source wrote to it during the comparison.
+    Changing,
+    Differs(Difference),
+}
+
+/// How a key of the target differs from its expected state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Difference {
+    Missing,
+    Extra,
+    ExpiryTime,
+    Value,
+}
+
+impl fmt::Display for Difference {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Difference::Missing => "missing",
+            Difference::Extra => "should not exist",
+            Difference::ExpiryTime => "wrong expiry time",
+            Difference::Value => "wrong value",
+        })
+    }
 }
 
 /// The results of a verification, and the keys that await comparison.
 #[derive(Default)]
 pub(super) struct Verification {
+    pub(super) ledger: Ledger,
     /// The expected states lack some changes, so a difference proves nothing.
     pub(super) is_incomplete: bool,
-    equal: u64,
-    exists: u64,
-    unchecked: u64,
-    differing: u64,
-    examples: Vec<String>,
+    /// Set if only one key in this many is compared.
+    pub(super) sample_one_in: Option<u64>,
+    /// Slots moved during every scan of the source, so the comparison may have missed keys.
+    pub(super) is_unsettled: bool,
+    /// Keys that can be compared once the source's writes have stopped. Not yet in the ledger.
+    pub(super) changing: Vec<DbKey>,
+    /// How many differences were attributed to keys that the target kept.
+    kept: u64,
     queued_db: u32,
     queued: Vec<(Vec<u8>, KeyState)>,
 }
@@ -295,44 +373,73 @@ pub(super) struct Verification {
 impl Verification {
     pub(super) fn record(&mut self, db: u32, key: &[u8], verdict: Verdict) {
         match verdict {
-            Verdict::Equal => self.equal += 1,
-            Verdict::Exists => self.exists += 1,
-            Verdict::Unchecked => self.unchecked += 1,
-            Verdict::Ignored => {}
-            Verdict::Differs(_) if self.is_incomplete => self.unchecked += 1,
+            Verdict::Ignored => self.ledger.excuse(1),
+            Verdict::Equal => {
+                self.ledger.done(1);
+                self.ledger.equal(1);
+            }
+            Verdict::Unchecked(reason) => {
+                self.ledger.done(1);
+                self.ledger.cannot_compare(1, reason);
+            }
+            Verdict::Changing if self.changing.len() < CHANGING_KEYS_MAX => {
+                self.changing.push((db, key.to_vec()))
+            }
+            Verdict::Changing => self.record(db, key, Verdict::Unchecked(CHANGING)),
+            Verdict::Differs(_) if self.is_incomplete => self.record(
+                db,
+                key,
+                Verdict::Unchecked("a script may have changed them"),
+            ),
             Verdict::Differs(how) => {
-                self.differing += 1;
-                if self.examples.len() < NAMED_MAX {
-                    self.examples
-                        .push(format!("\n  database {db}: {}: {how}", key.escape_ascii()));
-                }
+                let key = key.escape_ascii();
+                self.ledger
+                    .differ(format_args!("database {db}: {key}: {how}"));
             }
         }
-    }
-
-    /// The summary line, or an error if any key differs.
-    pub(super) fn summary(&self) -> Result<String, ToolError> {
-        if self.differing > 0 {
-            return Err(ToolError::new(format!(
-                "verification failed: {} keys differ in the target:{}",
-                self.differing,
-                self.examples.concat()
-            )));
-        }
-        let mut text = format!("verified: {} keys", self.equal + self.exists);
-        for (count, what) in [
-            (self.exists, "by existence only"),
-            (self.unchecked, "more could not be compared"),
-        ] {
-            if count > 0 {
-                text += &format!("; {count} {what}");
-            }
-        }
-        Ok(text)
     }
 }
 
 impl Import {
+    /// Combines the counts of the copy with those of the comparison, if the user wants one.
+    pub(super) fn judge(&self, verifies: bool) -> Result<Judgment, ToolError> {
+        let tally = &self.position.tally;
+        let sum = |count: fn(&DbTally) -> u64| tally.databases.iter().map(count).sum::<u64>();
+        let verification = &self.verification;
+        let mut ledger = Ledger::default();
+        if verifies {
+            ledger = verification.ledger.clone();
+            let changing = verification.changing.len() as u64;
+            ledger.done(changing);
+            ledger.cannot_compare(changing, CHANGING);
+            if verification.is_unsettled {
+                ledger.gap("the source kept moving slots, so the comparison may have missed keys");
+            }
+        } else {
+            ledger.waive_comparison();
+            ledger.done(sum(|db| db.stored));
+            ledger.excuse(sum(|db| db.kept + db.expired));
+        }
+        // A live source may send a key twice, and commands change the set of keys to compare.
+        if !self.live && !(verifies && tally.commands() > 0) {
+            ledger.expect(sum(|db| db.read));
+        }
+        let skipped_keys = sum(|db| db.skipped);
+        ledger.leave_out(skipped_keys, "see the table");
+        let skipped: u64 = tally.skipped.iter().map(|skipped| skipped.count).sum();
+        if skipped > skipped_keys {
+            ledger.gap(format_args!(
+                "{} other items skipped",
+                skipped - skipped_keys
+            ));
+        }
+        self.gaps.iter().for_each(|gap| ledger.gap(gap));
+        if let Some(one_in) = verification.sample_one_in {
+            ledger.limit_to_sample(one_in);
+        }
+        ledger.judge("keys")
+    }
+
     /// Queues a key of a file for comparison.
     pub(super) fn expect(&mut self, db: u32, key: &[u8], state: KeyState) -> Result<(), ToolError> {
         if !self.filter.includes(key) {
@@ -342,6 +449,7 @@ impl Import {
             self.compare_queued()?;
         }
         self.verification.queued_db = db;
+        let state = state.imported(self.pipeline.strips_items);
         self.verification.queued.push((key.to_vec(), state));
         Ok(())
     }
@@ -357,13 +465,31 @@ impl Import {
         for ((key, expected), found) in keys.iter().zip(expected).zip(found) {
             let exists = found != KeyState::Absent;
             let verdict = match expected.compare(found, !self.rules.affects(db)) {
-                // The key may have been kept, or commands may have built on its earlier value.
-                Verdict::Differs(_) if exists && !self.position.started_empty => Verdict::Exists,
+                Verdict::Differs(how) if exists && !self.position.started_empty => {
+                    self.explain_by_earlier_value(how)
+                }
                 verdict => verdict,
             };
             self.verification.record(db, key, verdict);
         }
         Ok(())
+    }
+
+    /// The verdict on a key that differs, and that the target may have had before the import.
+    fn explain_by_earlier_value(&mut self, how: Difference) -> Verdict {
+        let tally = &self.position.tally;
+        if tally.commands() > 0 {
+            return Verdict::Unchecked("commands may have built on the target's own keys");
+        }
+        // A key that had expired in the file was not sent.
+        if how == Difference::Extra {
+            return Verdict::Ignored;
+        }
+        if self.verification.kept < tally.databases.iter().map(|db| db.kept).sum() {
+            self.verification.kept += 1;
+            return Verdict::Ignored;
+        }
+        Verdict::Differs(how)
     }
 }
 
@@ -380,25 +506,37 @@ mod tests {
             (
                 state(b"a", None),
                 KeyState::Absent,
-                Verdict::Differs("missing"),
+                Verdict::Differs(Difference::Missing),
             ),
             (
                 state(b"a", None),
                 state(b"b", None),
-                Verdict::Differs("wrong value"),
+                Verdict::Differs(Difference::Value),
             ),
             (
                 state(b"a", Some(1 << 43)),
                 state(b"a", None),
-                Verdict::Differs("wrong expiry time"),
+                Verdict::Differs(Difference::ExpiryTime),
             ),
             (
                 state(b"6", Some(1)),
                 state(b"1", None),
-                Verdict::Differs("should not exist"),
+                Verdict::Differs(Difference::Extra),
             ),
         ] {
             assert_eq!(expected.compare(found, true), verdict);
+        }
+    }
+
+    #[test]
+    fn an_unreadable_value_is_never_equal_or_ignored() {
+        let present = KeyState::of(&Value::String(b"a"), None);
+        for (expected, found) in [
+            (KeyState::Unsupported, KeyState::Absent),
+            (KeyState::Unsupported, present.clone()),
+            (present, KeyState::Unsupported),
+        ] {
+            std::assert_matches!(expected.compare(found, true), Verdict::Unchecked(_));
         }
     }
 }

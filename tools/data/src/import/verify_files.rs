@@ -71,7 +71,17 @@ impl Import {
     fn compare_with(&mut self, reference: &mut Reference, db_count: u32) -> Result<(), ToolError> {
         self.verification.is_incomplete = reference.skipped_script;
         if reference.one_in > 1 {
-            eprintln!("verifying a sample of 1 key in {}", reference.one_in);
+            // A key whose value may come from one outside the sample is no part of it.
+            self.verification.sample_one_in = Some(reference.one_in);
+        } else {
+            let reason = "their commands depend on the clock, on chance or on a script";
+            for key in reference
+                .unknown
+                .iter()
+                .filter(|key| self.filter.includes(key))
+            {
+                self.verification.record(0, key, Verdict::Unchecked(reason));
+            }
         }
         for db in 0..db_count {
             for key in reference.keys(db) {
@@ -102,9 +112,9 @@ impl Import {
         if !self.filter.includes(key) {
             return Ok(());
         }
-        match reference.state(db, key) {
-            Some(state) => self.expect(db, key, state)?,
-            None => self.verification.record(db, key, Verdict::Unchecked),
+        // The keys whose state is unknown have been counted.
+        if let Some(state) = reference.state(db, key) {
+            self.expect(db, key, state)?;
         }
         Ok(())
     }

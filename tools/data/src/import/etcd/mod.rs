@@ -8,6 +8,7 @@ mod source;
 mod target;
 
 use super::{FROM_PASSWORD, ImportOptions};
+use crate::outcome::Ledger;
 use crate::progress::Progress;
 use crate::{Outcome, Stop, ToolError};
 use gateway::etcd_messages::{Event, KeyValue, event::EventType};
@@ -75,7 +76,7 @@ pub(super) fn run(
         discards &= session.is_err();
         has_connected |= session.is_ok();
         let why = match session.and_then(Session::run) {
-            Ok(()) => return Ok(Outcome::Whole),
+            Ok(outcome) => return Ok(outcome),
             Err(Failure::Fatal(error)) => return Err(error),
             Err(Failure::Interrupted) => break,
             Err(Failure::Transient(why)) => why,
@@ -140,31 +141,39 @@ impl<'a> Session<'a> {
         })
     }
 
-    fn run(mut self) -> Result<(), Failure> {
+    fn run(mut self) -> Result<Outcome, Failure> {
         let start = match self.revision {
             Some(revision) => revision,
             None => self.copy()?,
         };
         let revision = self.catch_up(start)?;
         self.sync_leases()?;
-        let compared = if self.options.no_verify {
-            String::new()
+        let mut ledger = Ledger::default();
+        if self.options.no_verify {
+            ledger.waive_comparison();
         } else {
-            format!("; verified {} keys", self.verify(revision)?)
-        };
+            self.verify(revision, &mut ledger)?;
+        }
         let latest = self.source.status()?.revision;
+        if latest > revision {
+            ledger.gap(format_args!(
+                "the source has moved on to revision {latest}, and those changes are not in the \
+                 target"
+            ));
+        }
+        // After a failed verification, the target stays read-only.
+        let judgment = ledger.judge("keys").map_err(|error| {
+            Failure::Fatal(ToolError::new(format!(
+                "{error}\nstart over with --restart"
+            )))
+        })?;
         self.target.control("END")?;
         println!(
-            "imported revision {revision} with {} leases{compared}; the target now accepts writes",
-            self.leases.len()
+            "imported revision {revision} with {} leases; the target now accepts writes\n{}",
+            self.leases.len(),
+            judgment.summary
         );
-        if latest > revision {
-            eprintln!(
-                "warning: the source has moved on to revision {latest}, and those changes are not \
-                 in the target"
-            );
-        }
-        Ok(())
+        Ok(judgment.outcome)
     }
 
     fn check_stop(&self) -> Result<(), Failure> {
@@ -259,10 +268,10 @@ impl<'a> Session<'a> {
         Ok(())
     }
 
-    /// Compares every key with its value, revisions, version and lease. Returns their number.
-    fn verify(&mut self, revision: i64) -> Result<usize, Failure> {
+    /// Compares every key with its value, revisions, version and lease, up to the first difference.
+    fn verify(&mut self, revision: i64, ledger: &mut Ledger) -> Result<(), Failure> {
+        ledger.expect(self.source.key_count(revision)?);
         let mut pages = self.source.pages(revision);
-        let mut count = 0;
         let mut found = Vec::<KeyValue>::new().into_iter();
         let mut cursor = Some(vec![0]);
         let mut next_found = |target: &mut Target| {
@@ -273,25 +282,21 @@ impl<'a> Session<'a> {
             }
             Ok(found.next())
         };
-        let differs = |entry: &KeyValue| {
-            let why = format!(
-                "verification failed: the key {} differs; start over with --restart",
-                entry.key.escape_ascii()
-            );
-            Err(Failure::Fatal(ToolError::new(why)))
-        };
         while let Some(page) = self.source.next_page(&mut pages)? {
             self.check_stop()?;
             for expected in &page {
                 if next_found(&mut self.target)?.as_ref() != Some(expected) {
-                    return differs(expected);
+                    ledger.differ(expected.key.escape_ascii());
+                    return Ok(());
                 }
+                ledger.done(1);
+                ledger.equal(1);
             }
-            count += page.len();
         }
-        next_found(&mut self.target)?
-            .as_ref()
-            .map_or(Ok(count), differs)
+        if let Some(extra) = next_found(&mut self.target)? {
+            ledger.differ(extra.key.escape_ascii());
+        }
+        Ok(())
     }
 }
 

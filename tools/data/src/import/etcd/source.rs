@@ -201,6 +201,17 @@ impl Source {
         }))
     }
 
+    pub(super) fn key_count(&self, revision: i64) -> Result<u64, Failure> {
+        let response = self.wait(self.range(pb::RangeRequest {
+            key: ALL,
+            range_end: ALL,
+            revision,
+            count_only: true,
+            ..Default::default()
+        }))?;
+        Ok(response.count.unsigned_abs())
+    }
+
     /// The first page may be empty.
     pub(super) fn next_page(
         &self,

@@ -48,6 +48,8 @@ pub(super) struct Changes {
     pub(super) has_flushed: bool,
     /// The bytes of all snapshots and commands, for the progress display.
     pub(super) received_bytes: u64,
+    /// Grows with every write that the source reports, even to keys that a filter leaves out.
+    pub(super) write_count: u64,
 }
 
 impl Changes {
@@ -202,6 +204,7 @@ impl Applier<'_> {
 impl Replay for Applier<'_> {
     fn write(&mut self, db: u32, args: Args<'_>) -> Result<(), ToolError> {
         self.collect_doubts();
+        self.changes.write_count += 1;
         self.import.note_databases(args);
         let keys = keys_of_args(args);
         if keys.is_empty() {

@@ -1,9 +1,9 @@
 //! Compares the source with the target while the source keeps changing.
 
-use super::{Live, Method};
+use super::{Live, Method, PAGE_KEYS};
 use crate::ToolError;
 use crate::deployment::Scan;
-use crate::import::verify::{KeyState, Verdict, Verification};
+use crate::import::verify::{KeyState, UNLISTED, Verdict, Verification};
 use upstream::Answer;
 
 /// How often a key that differs or keeps changing is compared.
@@ -17,19 +17,54 @@ impl Live<'_> {
         let mut scan = Scan::default();
         let mut pass_number = 0;
         let mut scanned = 0;
+        let persistent_before = self.source.persistent_key_count()?;
+        let writes_before = self.changes.write_count;
         while let Some((db, mut keys)) = scan.next_page(&mut self.source)? {
             if std::mem::replace(&mut pass_number, scan.pass_number()) != scan.pass_number() {
                 self.import.verification = Verification::default();
                 scanned = 0;
             }
+            scanned += keys.len() as u64;
             keys.retain(|key| self.import.filter.includes(key));
-            scanned += keys.len();
-            self.show(&format!("{scanned} keys compared"));
+            self.import.verification.ledger.expect(keys.len() as u64);
+            self.show(&format!("{scanned} keys scanned"));
             if !self.compare(db, keys, repairs)? {
                 return Ok(false);
             }
         }
+        self.import.verification.is_unsettled = !scan.is_settled();
+        let persistent = self.source.persistent_key_count()?;
+        if !self.catch_up()? {
+            return Ok(false);
+        }
+        // A scan may miss the keys that are written meanwhile, so only a quiet source's count holds.
+        if persistent == persistent_before && self.changes.write_count == writes_before {
+            let ledger = &mut self.import.verification.ledger;
+            ledger.leave_out(persistent.saturating_sub(scanned), UNLISTED);
+        }
         self.compare_extra_keys(repairs)
+    }
+
+    /// Compares the keys that kept changing during the last comparison. Call it after the signal
+    /// that ends `--follow`, when the source's writes should have stopped.
+    pub(super) fn compare_changing_keys(&mut self) -> Result<(), ToolError> {
+        if self.options.no_verify {
+            return Ok(());
+        }
+        let changing = std::mem::take(&mut self.import.verification.changing);
+        // If the source is gone, the keys that were not reached must still count as not compared.
+        let mut rest = &changing[..];
+        let pages = changing.chunk_by(|one, next| one.0 == next.0);
+        let compared = pages
+            .flat_map(|keys| keys.chunks(PAGE_KEYS))
+            .try_for_each(|page| {
+                let keys = page.iter().map(|(_, key)| key.clone()).collect();
+                self.compare(page[0].0, keys, false)?;
+                rest = &rest[page.len()..];
+                Ok(())
+            });
+        self.import.verification.changing.extend_from_slice(rest);
+        compared
     }
 
     /// Looks for keys that only the target has.
@@ -78,7 +113,7 @@ impl Live<'_> {
                 return Ok(false);
             };
             for (key, verdict) in std::mem::take(&mut keys).into_iter().zip(verdicts) {
-                let is_doubtful = matches!(verdict, Verdict::Differs(_) | Verdict::Unchecked);
+                let is_doubtful = matches!(verdict, Verdict::Differs(_) | Verdict::Changing);
                 if is_doubtful && repairs {
                     // A key that keeps changing cannot be compared, but it can be copied.
                     self.changes.mark_stale(db, &key);
@@ -107,16 +142,19 @@ impl Live<'_> {
             // Nothing reports changes, so only a second read shows them.
             let again = KeyState::fetch(&mut self.source, db, keys)?;
             for ((key, before), after) in keys.iter().zip(&expected).zip(again) {
-                if *before != after {
+                if matches!(before.clone().compare(after, true), Verdict::Differs(_)) {
                     unchanged.remove(key);
                 }
             }
         }
         let compares_expiry = !self.import.rules.affects(db);
+        let strips_items = self.import.pipeline.strips_items;
         let states = keys.iter().zip(expected).zip(found);
         let verdicts = states.map(|((key, expected), found)| match unchanged.contains(key) {
-            true => expected.compare(found, compares_expiry),
-            false => Verdict::Unchecked,
+            true => expected
+                .imported(strips_items)
+                .compare(found, compares_expiry),
+            false => Verdict::Changing,
         });
         Ok(Some(verdicts.collect()))
     }

@@ -157,11 +157,18 @@ impl Live<'_> {
             println!("interrupted during the first copy; the import must start over");
             return Ok(Outcome::Stopped);
         }
-        let mut is_whole = self.converge(!self.options.no_verify)?;
+        let verifies = !self.options.no_verify;
+        let mut is_whole = self.converge(verifies)?;
         if is_whole {
             self.copy_definitions()?;
         }
-        if is_whole && self.options.follow && self.import.verification.summary().is_ok() {
+        if is_whole
+            && self.options.follow
+            && let Ok(judgment) = self.import.judge(verifies)
+        {
+            if judgment.outcome == Outcome::Skipped {
+                eprintln!("so far {}", judgment.summary);
+            }
             self.follow()?;
             is_whole = self.finish()?;
         }
@@ -212,6 +219,10 @@ impl Live<'_> {
             if self.is_stopping() {
                 return Ok(false);
             }
+        }
+        if !scan.is_settled() {
+            // The comparison then copies the keys that the scan has missed.
+            self.changes.needs_repair = true;
         }
         Ok(true)
     }
@@ -318,7 +329,9 @@ impl Live<'_> {
     /// Copies what no snapshot or stream has brought.
     fn copy_definitions(&mut self) -> Result<(), ToolError> {
         if self.method != Method::Replication {
-            let libraries = key_reader::read_libraries(&mut self.source)?;
+            let libraries = key_reader::read_libraries(&mut self.source)?
+                .inspect_err(|denial| eprintln!("functions are not copied: {denial}"))
+                .unwrap_or_default();
             for code in &libraries {
                 self.import.library(code)?;
             }
@@ -359,7 +372,7 @@ impl Live<'_> {
                 if !self.converge(false)? {
                     return Ok(());
                 }
-                self.import.verification.summary()?;
+                self.import.judge(true)?;
                 eprintln!("caught up again");
             }
         }
@@ -368,14 +381,18 @@ impl Live<'_> {
     /// Applies the writes that preceded the signal. Returns false if some are missing.
     fn finish(&mut self) -> Result<bool, ToolError> {
         self.is_finishing = true;
+        let must_compare = self.options.final_comparison
+            || (self.import.verification.is_unsettled && !self.options.no_verify);
         let finished = self
-            .converge(self.options.final_comparison)
-            .and_then(|_| self.copy_definitions());
+            .converge(must_compare)
+            .and_then(|_| self.compare_changing_keys())
+            .and_then(|()| self.copy_definitions());
         match finished {
             Ok(()) => Ok(true),
             // The source may have been shut down already, once its clients had left.
             Err(error) if !self.options.final_comparison && !self.is_source_reachable() => {
-                eprintln!("warning: cannot ask the source for its last writes: {error}");
+                let gap = format!("cannot ask the source for its last writes: {error}");
+                self.import.gaps.push(gap);
                 Ok(!self.changes.has_pending() && !self.changes.needs_repair)
             }
             Err(error) => Err(error),
@@ -401,11 +418,11 @@ impl Live<'_> {
             println!("interrupted before catching up");
             return Ok(Outcome::Stopped);
         }
-        self.import.print_verification(!self.options.no_verify)?;
+        self.import.gaps.extend(self.source.unassigned_slots_gap());
+        let outcome = self.import.print_judgment(!self.options.no_verify)?;
         if self.options.follow && !self.options.no_verify && !self.options.final_comparison {
             println!("later writes were applied but not compared; see --final-comparison");
         }
-        let outcome = self.import.outcome();
-        Ok(outcome.unless_unassigned(self.source.unassigned_slots()))
+        Ok(outcome)
     }
 }

@@ -374,6 +374,7 @@ impl Live<'_> {
                 if found.has_flushed {
                     self.changes.note_flush();
                 }
+                self.changes.write_count += found.keys.len() as u64;
                 found.keys.retain(|key| self.import.filter.includes(key));
                 if !found.keys.is_empty() {
                     // The tally keeps the databases that have become empty.
