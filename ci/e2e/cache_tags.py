@@ -13,6 +13,7 @@ from judge import resp
 from judge.async_group import async_group, data_followers, wait_copied
 from judge.commands import call, connect, pairs, refused
 from judge.polling import wait_strictly
+from judge.process import process
 from judge.program import COREWHEEL, durable_server, resp_server
 from judge.server import Server
 from judge.sharded import ShardedCluster, key_in
@@ -206,12 +207,16 @@ def a_hot_restart_keeps_them(_root: Path) -> None:
             check(client, "k")
 
 
-def tools_report_what_they_drop(root: Path) -> None:
-    with resp_server() as source, resp_server() as target:
-        run(source, "CACHE.SET k v EX 999 TAGS 1 tag")
-        assert "tags of cached items" in tool("export", "rdb", root / "dump.rdb", "--from", url(source))
-        assert "CACHE.INVALIDATE does not find" in tool("import", url(source), "--to", url(target), code=3)
-        assert run(target, "GET k") == b"v"
+def a_live_import_follows_them(_root: Path) -> None:
+    with resp_server() as source, resp_server() as target, connect(source) as writer, connect(target) as reader:
+        store(writer, "copied")
+        with process([COREWHEEL, "import", url(source), "--to", url(target), "--follow", "--quiet"]):
+            wait_strictly("the snapshot", functools.partial(has_entries, reader, 2 * ITEMS))
+            store(writer, "streamed")
+            run(source, "SET last 1")
+            wait_strictly("the stream", lambda: call(reader, "EXISTS last") == 1)
+        check(reader, "copied")
+        check(reader, "streamed")
 
 
 def a_failover_keeps_them(_root: Path) -> None:
@@ -261,7 +266,7 @@ if __name__ == "__main__":
         the_fixture_opens,
         cold_items_keep_their_tags,
         a_hot_restart_keeps_them,
-        tools_report_what_they_drop,
+        a_live_import_follows_them,
         a_failover_keeps_them,
         invalidations_cover_moving_partitions,
     ]

@@ -175,11 +175,11 @@ def case_unloadable(ours: Server) -> None:
         assert client.call("FUNCTION", "LOAD", b"#!wasm name=tiny\n" + module) == b"tiny"
     for name in PEERS:
         target = peer(name)
-        report = tool("export", "rdb", f"{target.folder.name}/dump.rdb", "--from", url(ours), "--target", name, code=3)
+        report = export_for(ours, f"{target.folder.name}/dump.rdb", name, code=3)
         assert "name=tiny" in report and ('key "timed"' in report) == (name == "redis-7.0"), report
         with target:
             await_info(target, "\nloading:0")
-            assert f"verified: {run(target, 'DBSIZE')} keys" in report
+            assert f"incomplete: {run(target, 'DBSIZE')} keys match" in report
     path = Path(ours.folder.name, "all.rdb")
     export = ["export", "rdb", path, "--force", "--from", url(ours)]
     for flags, result in (([], "written: 2 keys"), (["--target", "corewheel"], "verified: 2 keys")):
@@ -191,7 +191,11 @@ def case_unloadable(ours: Server) -> None:
 
 
 def export_for(ours: Server, path: object, target: str, code: int = 0) -> str:
-    return tool("export", "rdb", path, "--force", "--from", url(ours), "--target", target, code=code)
+    command = ["export", "rdb", path, "--force", "--from", url(ours), "--target", target]
+    if code == 3:
+        assert "--allow-incomplete" in tool(*command, code=1)
+        command.append("--allow-incomplete")
+    return tool(*command, code=code)
 
 
 def starts(server: Server) -> bool:
@@ -212,7 +216,7 @@ def case_before_redis_7(ours: Server) -> None:
         target = peer("redis-7.0")
         path = Path(target.folder.name, "dump.rdb")
         report = export_for(ours, path, name, code=3)
-        for line in ('name=lib": functions need Redis 7.0', 'key "x" in database 0: streams need Redis 7.0', "verified: 5 keys"):
+        for line in ('name=lib": functions need Redis 7.0', 'key "x" in database 0: streams need Redis 7.0', "written: 5 keys"):
             assert line in report, report
         assert path.read_bytes().startswith(b"REDIS0009")
         with target:
@@ -261,7 +265,7 @@ def case_lua_server_object(ours: Server) -> None:
 
 def case_cluster_source(ours: Server) -> None:
     with peer("valkey-9.1", "--cluster-enabled", "yes", "--cluster-port", str(reserve_ports())) as source:
-        export = ["export", "jsonl", Path(source.folder.name, "keys.jsonl"), "--force", "--from", url(source)]
+        export = ["export", "jsonl", Path(source.folder.name, "keys.jsonl"), "--force", "--allow-incomplete", "--from", url(source)]
         run(ours, "FLUSHALL")
         # This node owns no slot yet.
         for command in (export, ["import", url(source), "--to", url(ours)]):
@@ -368,7 +372,7 @@ def case_redis8_types(ours: Server) -> None:
             run(ours, "FLUSHALL")
             assert message in tool("import", Path(source.folder.name, origin), "--to", url(ours), code=3)
             assert run(ours, "XLEN x") == run(ours, "XPENDING x g")[0] == 2
-        assert 'array, key "sparse"' in tool("export", "jsonl", Path(source.folder.name, "out"), "--from", url(source), code=3)
+        assert 'array, key "sparse"' in tool("export", "jsonl", Path(source.folder.name, "out"), "--from", url(source), code=1)
 
 
 def case_idempotent_producers(ours: Server) -> None:
@@ -394,7 +398,7 @@ def case_idempotent_producers(ours: Server) -> None:
         check(ours)
         check(redis)
         assert run(valkey, "XLEN x") == 1
-        assert "loses what XADD IDMP remembers" in tool("export", "rdb", path, "--from", url(source))
+        assert "would lose its XADD IDMP history" in tool("export", "rdb", path, "--from", url(source), code=1)
         tool("export", "rdb", path, "--from", url(source), "--target", "corewheel", "--force")
         run(ours, "FLUSHALL")
         tool("import", path, "--to", url(ours))

@@ -121,7 +121,7 @@ def export_and_import(cluster: ShardedCluster, folder: Path) -> None:
     main, other = (f"127.0.0.1:{group.leader().port}" for group in cluster.groups.values())
     password = folder / "password"
     password.write_text("secret")
-    export = ["export", "rdb", folder / "main.rdb", "--force", "--from", main, "--from-password-file", password]
+    export = ["export", "rdb", folder / "main.rdb", "--force", "--match", "*", "--from", main, "--from-password-file", password]
     assert f"verified: {cluster.first.leader().call('DBSIZE')} keys" in run_tool(*export, "--partial")
     assert f"verified: {len(KEYS)} keys" in run_tool(*export)
     target = ["--to", other, "--to-password-file", password, "--existing", "replace"]

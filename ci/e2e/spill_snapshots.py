@@ -153,7 +153,7 @@ class Standalone(Case):
         self.addCleanup(os.kill, self.count("process_id"), signal.SIGKILL)
         wait_for("the data to load", lambda: self.count("loading") == 0)
         self.assertLess(self.count("spill_spilled_bytes"), self.count("spill_live_bytes") / 2)
-        tool("export", "--from", f"127.0.0.1:{self.server.port}", "jsonl", self.root / "all.jsonl", statuses=(0, 3))
+        tool("export", "--from", f"127.0.0.1:{self.server.port}", "jsonl", self.root / "all.jsonl", "--match", "key:*")
         self.assertEqual(len(set(re.findall(r"v\d{7}", (self.root / "all.jsonl").read_text()))), KEYS)
         self.assertEqual(wrong_keys(self.client), set())
 

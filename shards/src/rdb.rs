@@ -12,6 +12,7 @@ mod dialect;
 mod functions;
 mod indexes;
 pub(crate) mod intset;
+mod item;
 pub(crate) mod listpack;
 mod lzf;
 mod module;
@@ -44,6 +45,7 @@ pub(crate) use collection::{Form, Since};
 pub use crc64::{crc64, crc64_append};
 pub use dialect::Dialect;
 pub use functions::{decode_functions, encode_functions};
+pub use item::{ItemAttributes, ItemValue};
 pub(crate) use module::{MODULE_VERSIONS, ModuleItem, module_id};
 pub use pieces::{Binding, Leaf};
 pub use reader::{Entry, Item, Position, Reader, Value};
@@ -61,6 +63,8 @@ pub use writer::Writer;
 pub enum Decoded<'a> {
     /// A string, borrowed from the payload if it is stored there unencoded.
     String(Cow<'a, [u8]>),
+    /// A valid item prefix, followed by its string.
+    Item(Vec<u8>),
     /// A list, a set, a sorted set, a hash or a stream.
     Collection {
         /// The collection's type.
@@ -79,6 +83,7 @@ impl<'a> Decoded<'a> {
     fn from_packed(value_type: Type, packed: Cow<'a, [u8]>) -> Option<Decoded<'a>> {
         Some(match value_type {
             Type::String => Decoded::String(packed),
+            Type::Item => Decoded::Item(packed.into_owned()),
             Type::TimedHash => Decoded::TimedHash(packed.into_owned()),
             Type::Json => Decoded::Json(Document::from_packed(packed.into_owned())),
             Type::Bloom => Decoded::Bloom(OwnedFilter::from_packed(packed.into_owned())),
@@ -93,6 +98,7 @@ impl<'a> Decoded<'a> {
     pub fn value(&self) -> Value<'_> {
         match self {
             Decoded::String(text) => Value::String(text),
+            Decoded::Item(packed) => Value::Item(ItemValue::trusted(packed)),
             Decoded::Collection { kind, packed } => {
                 Value::Collection(Collection::trusted(*kind, packed))
             }
@@ -143,8 +149,6 @@ const FOOTER_BYTES: usize = 2 + 8;
 /// The overhead of a payload: the type byte and the footer.
 pub const FRAME_BYTES: usize = 1 + FOOTER_BYTES;
 
-/// The name of an auxiliary field that holds the item prefix of the next key.
-pub const ITEM_FIELD: &[u8] = b"corewheel-item";
 /// How the argument of the `PING` starts that holds an item prefix in a replication stream.
 pub const ITEM_NOTE_START: &[u8] = b"*4\r\n$15\r\ncorewheel-notes\r\n$4\r\nitem\r\n";
 
@@ -382,6 +386,7 @@ fn decode_value(
 ) -> Result<(Type, Cow<'_, [u8]>), RdbError> {
     let (value_type, packed) = match number {
         TYPE_STRING => return Ok((Type::String, decode_text(encoded)?)),
+        writer::OPCODE_AUX => return Ok((Type::Item, item::decode(encoded)?.into())),
         TYPE_MODULE => decode_module(encoded),
         _ => decode_collection(number, family, encoded),
     }

@@ -18,8 +18,8 @@ const TIMEOUT_MS: u64 = 1000;
 const READS_THROUGH: &str = "ERR MIGRATE cannot move keys under a read-through prefix, because it \
     would skip the evicted ones; use DUMP and RESTORE";
 
-/// `MIGRATE host port key | "" destination-db timeout [COPY] [REPLACE] [AUTH password | AUTH2
-/// username password] [KEYS key [key ...]]`
+/// `MIGRATE host port key | "" destination-db timeout [COPY] [REPLACE] [STRIP] [AUTH password |
+/// AUTH2 username password] [KEYS key [key ...]]`
 pub(super) fn migrate<K: Kernel>(
     ctx: &mut CommandContext<'_, K>,
     request: &Request,
@@ -49,6 +49,7 @@ pub(super) fn migrate<K: Kernel>(
 fn plan_of(args: Args<'_>, tls: &TlsSettings) -> Result<Plan, &'static str> {
     let mut copies = false;
     let mut replaces = false;
+    let mut strips = false;
     let mut login = Vec::new();
     let mut index = 6;
     while index < args.len() {
@@ -60,6 +61,10 @@ fn plan_of(args: Args<'_>, tls: &TlsSettings) -> Result<Plan, &'static str> {
             }
             () if is("REPLACE") => {
                 replaces = true;
+                0
+            }
+            () if is("STRIP") => {
+                strips = true;
                 0
             }
             () if is("AUTH") => 1,
@@ -99,6 +104,7 @@ fn plan_of(args: Args<'_>, tls: &TlsSettings) -> Result<Plan, &'static str> {
         timeout: Duration::from_millis(timeout_ms),
         tls: tls.outgoing(tls.cluster)?,
         login,
+        strips_items: strips,
     };
     Ok(Plan::new(target, copies, replaces))
 }

@@ -6,16 +6,18 @@
 //! completion. No write is lost, and a key always exists on at least one server.
 
 mod pool;
+mod restore;
 mod sender;
 
 use crate::watches::Watched;
 use base::request::{DbKey, ReplyHandle};
+use restore::Restore;
 use sender::Outcome;
 use shards::Db;
-use shards::number::Digits;
+use shards::rdb::KeyUsage;
 use std::collections::HashSet;
 use std::sync::{Arc, OnceLock};
-use wire::{Reply, put_request};
+use wire::Reply;
 
 pub use pool::Idle;
 pub(crate) use sender::{Server, Target};
@@ -86,6 +88,7 @@ pub struct Packed {
     pub(crate) payload: Vec<u8>,
     /// The remaining TTL; zero if none.
     pub(crate) ttl_ms: u64,
+    pub(crate) usage: KeyUsage,
 }
 
 /// What a migration does next. `left` are keys to retry afterwards.
@@ -198,16 +201,26 @@ impl Migrations {
         packed: Vec<Packed>,
         left: Vec<DbKey>,
     ) {
-        let outcome = if packed.is_empty() {
+        let split = |packed: Packed| {
+            let restore = Restore {
+                key: packed.watched.key.1.to_vec(),
+                payload: packed.payload,
+                ttl_ms: packed.ttl_ms,
+                usage: packed.usage,
+                replaces: plan.replaces || plan.sent.contains(&packed.watched.key),
+            };
+            (packed.watched, restore)
+        };
+        let (watched, restores): (Vec<_>, Vec<_>) = packed.into_iter().map(split).unzip();
+        let outcome = if restores.is_empty() {
             Arc::new(OnceLock::from(Ok(Vec::new())))
         } else {
-            let requests = requests_of(&packed, |key| plan.replaces || plan.sent.contains(key));
-            sender::send(server.clone(), plan.target.clone(), requests, packed.len())
+            sender::send(server.clone(), plan.target.clone(), restores)
         };
         self.push(Migration {
             handle,
             plan,
-            watched: packed.into_iter().map(|packed| packed.watched).collect(),
+            watched,
             left,
             outcome,
         });
@@ -221,35 +234,6 @@ impl Migrations {
     pub(crate) fn push(&mut self, migration: Migration) {
         self.0.push(migration);
     }
-}
-
-/// One `RESTORE` for each key.
-fn requests_of(packed: &[Packed], replaces: impl Fn(&DbKey) -> bool) -> Vec<u8> {
-    let mut out = Vec::new();
-    for Packed {
-        watched,
-        payload,
-        ttl_ms,
-    } in packed
-    {
-        let ttl_ms = Digits::of_u64(*ttl_ms);
-        let arguments: [&[u8]; 5] = [
-            b"RESTORE",
-            &watched.key.1,
-            ttl_ms.as_bytes(),
-            payload,
-            b"REPLACE",
-        ];
-        put_request(
-            &mut out,
-            if replaces(&watched.key) {
-                &arguments
-            } else {
-                &arguments[..4]
-            },
-        );
-    }
-    out
 }
 
 /// The keys paired with `db`, sorted and deduplicated.

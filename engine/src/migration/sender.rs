@@ -3,6 +3,7 @@
 mod dialect;
 
 use super::pool::Idle;
+use super::restore::Restore;
 use client::{Connection, Connector, Endpoint, Error, TlsConfig};
 use shards::number::Digits;
 use std::io::ErrorKind;
@@ -33,6 +34,8 @@ pub(crate) struct Target {
     pub(crate) timeout: Duration,
     /// The arguments of `AUTH`.
     pub(crate) login: Vec<Zeroizing<Vec<u8>>>,
+    /// `STRIP`: it gets items as plain strings.
+    pub(crate) strips_items: bool,
 }
 
 impl std::fmt::Debug for Target {
@@ -45,16 +48,15 @@ impl std::fmt::Debug for Target {
 /// result is unknown.
 pub(super) type Outcome = Result<Vec<Option<String>>, String>;
 
-/// Starts a thread that sends `requests`, one per key, and stores the outcome.
+/// Starts a thread that sends the keys, and stores the outcome.
 pub(super) fn send(
     server: Arc<impl Server>,
     target: Arc<Target>,
-    requests: Vec<u8>,
-    keys: usize,
+    mut keys: Vec<Restore>,
 ) -> Arc<OnceLock<Outcome>> {
     let outcome = Arc::new(OnceLock::new());
     let result = outcome.clone();
-    let work = move || drop(result.set(transfer(server.pool(), &target, &requests, keys)));
+    let work = move || drop(result.set(transfer(server.pool(), &target, &mut keys)));
     if base::spawn_helper("migrate", work).is_err() {
         let _ = outcome.set(Err(
             "-IOERR cannot start a thread for MIGRATE\r\n".to_owned()
@@ -63,7 +65,7 @@ pub(super) fn send(
     outcome
 }
 
-fn transfer(pool: &Idle, target: &Target, requests: &[u8], keys: usize) -> Outcome {
+fn transfer(pool: &Idle, target: &Target, keys: &mut [Restore]) -> Outcome {
     let mut connection = match reuse(pool, target) {
         Some(connection) => connection,
         None => connect(target).map_err(|error| match &error {
@@ -82,26 +84,31 @@ fn transfer(pool: &Idle, target: &Target, requests: &[u8], keys: usize) -> Outco
             .collect();
         put_request(&mut preamble, &args);
     }
-    let mut adapted = None;
-    if dialect::needs_dialect(requests) {
-        // A failed AUTH is reported below, where it is sent again.
-        connection
-            .send_raw(&preamble)
-            .and_then(|()| connection.send(&["HELLO"]))
-            .and_then(|()| connection.send(&dialect::PRODUCERS_PROBE))
-            .map_err(|error| io_error(WRITING, &error))?;
-        let mut receive = || {
-            connection
-                .receive()
-                .map_err(|error| io_error(READING, &error))
-        };
-        if !target.login.is_empty() {
-            receive()?;
+    let has_use_counts = match keys.iter().find(|key| key.usage.use_count().is_some()) {
+        Some(key) => {
+            let [reply] = ask(
+                &mut connection,
+                &preamble,
+                [&upstream::use_count_probe(&key.key)],
+            )?;
+            matches!(reply, Value::Error(text) if text == wire::error::NEGATIVE_TTL)
         }
-        let hello = receive()?;
-        adapted = dialect::adapt(requests, &hello, &receive()?);
+        None => false,
+    };
+    let mut requests = Vec::new();
+    for key in keys.iter_mut() {
+        if target.strips_items {
+            key.strip_item();
+        }
+        key.put(has_use_counts, &mut requests);
     }
-    let requests = adapted.as_deref().unwrap_or(requests);
+    let mut adapted = None;
+    if dialect::needs_dialect(&requests) {
+        let probe = dialect::PRODUCERS_PROBE.map(str::as_bytes);
+        let [hello, probe] = ask(&mut connection, &preamble, [&[b"HELLO"], &probe])?;
+        adapted = dialect::adapt(&requests, &hello, &probe);
+    }
+    let requests = adapted.as_deref().unwrap_or(&requests);
     put_request(
         &mut preamble,
         &[b"SELECT", Digits::of_u64(target.db).as_bytes()],
@@ -120,8 +127,13 @@ fn transfer(pool: &Idle, target: &Target, requests: &[u8], keys: usize) -> Outco
         preamble_error = preamble_error.or(next_error()?);
     }
     // A failed AUTH or SELECT fails every key.
-    let errors = (0..keys)
-        .map(|_| Ok(preamble_error.clone().or(next_error()?)))
+    let errors = keys
+        .iter()
+        .map(|key| {
+            Ok(preamble_error
+                .clone()
+                .or(next_error()?.map(|error| key.explain(error))))
+        })
         .collect::<Outcome>()?;
     if preamble_error.is_none()
         && let Some(stream) = connection.into_stream()
@@ -129,6 +141,35 @@ fn transfer(pool: &Idle, target: &Target, requests: &[u8], keys: usize) -> Outco
         pool.keep(target, stream);
     }
     Ok(errors)
+}
+
+/// Logs in with the encoded `AUTH`, if any, and returns the replies to `requests`. A failed login
+/// is reported later, when it is sent again with the keys.
+fn ask<const N: usize>(
+    connection: &mut Connection,
+    login: &[u8],
+    requests: [&[&[u8]]; N],
+) -> Result<[Value; N], String> {
+    let mut encoded = Vec::new();
+    requests
+        .iter()
+        .for_each(|args| put_request(&mut encoded, args));
+    connection
+        .send_raw(login)
+        .and_then(|()| connection.send_raw(&encoded))
+        .map_err(|error| io_error(WRITING, &error))?;
+    let mut receive = || {
+        connection
+            .receive()
+            .map_err(|error| io_error(READING, &error))
+    };
+    if !login.is_empty() {
+        receive()?;
+    }
+    let replies = (0..N).map(|_| receive()).collect::<Result<Vec<_>, _>>()?;
+    Ok(replies
+        .try_into()
+        .expect("one reply was read for each request"))
 }
 
 /// Takes a pooled connection and checks it with `PING`: a failure after keys were sent would leave

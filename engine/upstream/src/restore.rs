@@ -34,6 +34,7 @@ impl Storing {
                 return self.put_set(out, key, value);
             }
             Value::String(value) => rdb::encode_string_plain(value, &mut payload),
+            Value::Item(item) => item.encode(&mut payload),
             // Corewheel reads whichever type has all of a stream's state.
             Value::Collection(value) if self.dialect.is_none() && value.kind() == Kind::Stream => {
                 value.encode(&mut payload)
@@ -56,23 +57,12 @@ impl Storing {
     pub fn put_payload(self, out: &mut Vec<u8>, key: &[u8], payload: &[u8]) {
         let expiry_time = self.expiry_time();
         let expiry_time = expiry_time.as_deref().unwrap_or("0").as_bytes();
-        // `IDLETIME` and `FREQ` exclude each other.
-        let recency_or_frequency = match (self.usage.idle_seconds, self.usage.frequency) {
-            (Some(seconds), _) => Some(("IDLETIME", seconds.min(u32::MAX.into()).to_string())),
-            (None, frequency) => frequency.map(|frequency| ("FREQ", frequency.to_string())),
-        };
-        let use_count = self
-            .usage
-            .use_count()
-            .map(|uses| ("USES", uses.to_string()));
-
+        let usage = self.usage.restore_options();
         let mut args: Vec<&[u8]> = vec![b"RESTORE", key, expiry_time, payload, b"ABSTTL"];
         if self.replaces {
             args.push(b"REPLACE");
         }
-        for (option, value) in recency_or_frequency.iter().chain(&use_count) {
-            args.extend([option.as_bytes(), value.as_bytes()]);
-        }
+        args.extend(usage.iter().map(String::as_bytes));
         put_request(out, &args);
     }
 
@@ -97,11 +87,16 @@ impl Storing {
     }
 }
 
+/// A `RESTORE` that changes nothing. A server that has the option `USES` goes on to reply with
+/// [`wire::error::NEGATIVE_TTL`].
+pub fn use_count_probe(key: &[u8]) -> [&[u8]; 7] {
+    [b"RESTORE", key, b"-1", b"", b"REPLACE", b"USES", b"0"]
+}
+
 impl<S: Read + Write> Peer<S> {
     /// Whether the server's `RESTORE` has the option `USES`. No reply may be outstanding.
     pub fn accepts_use_counts(&mut self) -> Result<bool, UpstreamError> {
-        // A server that has understood the options goes on to refuse the TTL.
-        let answer = self.probe(&[b"RESTORE", b"probe", b"-1", b"", b"REPLACE", b"USES", b"0"])?;
+        let answer = self.probe(&use_count_probe(b"probe"))?;
         Ok(matches!(answer, Answer::Error(text) if text == wire::error::NEGATIVE_TTL))
     }
 }

@@ -1,11 +1,18 @@
 //! `DUMP` and `RESTORE`, using the serialization format of Redis and Valkey.
+//!
+//! A payload has a key's whole value, with field TTLs and item attributes. The arguments of
+//! `RESTORE` add its TTL and its eviction state.
 
+use super::cache::is_linked;
 use super::{Call, errors};
 use crate::headroom::packed_bytes;
 use crate::key::{Db, Key};
-use crate::rdb::{self, Restored};
+use crate::rdb::{self, ItemAttributes, ItemValue, KeyUsage, Restored};
 use crate::shard::{Cursor, Deadline, Expiry, Shard, Usage};
 use crate::value::{Type, ValueType, with_type};
+use wire::Args;
+
+const LINKED: &str = "ERR an active-active namespace has no memcached items, stale values or tags";
 
 /// `DUMP key`
 pub fn dump(shard: &mut Shard, call: &mut Call<'_, '_>) {
@@ -45,6 +52,9 @@ pub fn restore(shard: &mut Shard, call: &mut Call<'_, '_>) {
     if !call.has_level(shard, value_type.level(), "this value type") {
         return;
     }
+    if value_type == Type::Item && is_linked(shard, call) {
+        return call.reply.error(LINKED);
+    }
     match expiry {
         Expiry::At(deadline) if shard.ends_at_once(deadline, call.now) => {
             shard.delete(call.db, &call.key, call.now);
@@ -64,6 +74,11 @@ pub fn restore(shard: &mut Shard, call: &mut Call<'_, '_>) {
         }
     }
     call.reply.ok();
+}
+
+/// Whether a `RESTORE` request has an item with tags.
+pub(super) fn restores_tags(args: Args<'_>) -> bool {
+    ItemAttributes::of_payload(args.get(3)).is_some_and(ItemAttributes::has_tags)
 }
 
 /// A decoded value's type, and the memory that it takes once it is stored.
@@ -92,13 +107,32 @@ impl Shard {
                     continue;
                 }
                 let key = self.key(&key);
+                let Some(record) = self.live_raw_record(db, &key, now) else {
+                    continue;
+                };
+                let access = record.access();
                 payload.clear();
-                self.encode_value(db, &key, now, &mut payload);
+                if Type::of(record) == Type::Item {
+                    // `DUMP` would omit a prefix that has only a CAS token.
+                    let stored = self.stored(db, &key, now).expect("the key is live");
+                    ItemValue::trusted(stored.record.value()).encode(&mut payload);
+                } else {
+                    self.encode_value(db, &key, now, &mut payload);
+                }
                 let value = rdb::decode_for_shard(&payload, self.pack_limits())?;
                 self.put_restored(db, &key, value, Expiry::Keep, now);
+                self.set_access(db, &key, access);
             }
         }
         Ok(())
+    }
+
+    /// The eviction state of a key. Read it before `DUMP`, which counts as an access.
+    pub fn key_usage(&self, db: Db, key: &Key<'_>, now: u64) -> KeyUsage {
+        let record = self.live_raw_record(db, key, now);
+        record.map_or_else(KeyUsage::default, |record| {
+            self.usage_decoder(now)(record.access())
+        })
     }
 
     /// Appends the `DUMP` payload of a live key to `out`.
@@ -179,6 +213,100 @@ impl RestoreOptions {
 mod tests {
     use super::*;
     use crate::command::test_support::{empty_shard, run};
+
+    /// `ci/e2e/key_copies.py` sends these keys through every route between two servers.
+    const SAMPLES: &str = include_str!("key_samples.txt");
+    const NOW: u64 = 1_800_000_000_000;
+
+    fn shard_with_samples() -> (Shard, Vec<&'static str>) {
+        let mut shard = empty_shard();
+        let mut names = Vec::new();
+        for line in SAMPLES.lines().filter(|line| !line.starts_with('#')) {
+            let [name, count, commands] = line.splitn(3, ' ').collect::<Vec<_>>()[..] else {
+                panic!("malformed sample: {line}")
+            };
+            let commands = commands
+                .replace("KEY", name)
+                .replace("TEXT", &"x".repeat(40))
+                .replace("LONG", &"x".repeat(10_000));
+            let mut commands = commands.split("; ");
+            let first = commands.next().unwrap();
+            for number in 1..=count.parse().unwrap() {
+                let number: u32 = number;
+                run(
+                    &mut shard,
+                    &first.replace("NUMBER", &number.to_string()),
+                    NOW,
+                );
+            }
+            for command in commands {
+                run(&mut shard, command, NOW);
+            }
+            names.push(name);
+        }
+        (shard, names)
+    }
+
+    #[test]
+    fn every_type_has_a_sample_in_each_of_its_forms() {
+        let (shard, names) = shard_with_samples();
+        let form_of = |name: &&str| {
+            let stored = shard.stored(Db(0), &shard.key(name.as_bytes()), NOW);
+            let stored = stored.unwrap_or_else(|| panic!("the sample {name} stores nothing"));
+            (stored.value_type(), stored.large().is_some())
+        };
+        let forms: Vec<(Type, bool)> = names.iter().map(form_of).collect();
+        for value_type in Type::ALL {
+            let wanted: &[bool] = match value_type {
+                Type::Samples => &[],
+                Type::String | Type::Item | Type::Bloom => &[false],
+                Type::Stream => &[true],
+                _ => &[false, true],
+            };
+            for is_large in wanted {
+                assert!(
+                    forms.contains(&(*value_type, *is_large)),
+                    "key_samples.txt lacks {value_type:?} with is_large = {is_large}"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn reload_changes_no_sample() {
+        let (mut shard, names) = shard_with_samples();
+        let token_only = crate::storage::item::Prefix {
+            token: Some(7),
+            ..Default::default()
+        };
+        shard.set_item_prefix(Db(0), &shard.key(b"string"), token_only, NOW);
+        let state = |shard: &Shard, now| {
+            let of_key = |name: &&str| {
+                let stored = shard
+                    .stored(Db(0), &shard.key(name.as_bytes()), now)
+                    .unwrap();
+                let record = stored.record;
+                (
+                    record.encoded_prefix().to_vec(),
+                    record.deadline(),
+                    record.access(),
+                )
+            };
+            (
+                shard.digest(Db(0), now),
+                shard.tag_entries(Db(0)),
+                Vec::from_iter(names.iter().map(of_key)),
+            )
+        };
+        let later = NOW + 60_000;
+        let before = state(&shard, later);
+        shard.reload(later).unwrap();
+        assert_eq!(state(&shard, later), before);
+
+        let mut payload = Vec::new();
+        shard.encode_value(Db(0), &shard.key(b"string"), later, &mut payload);
+        std::assert_matches!(rdb::decode(&payload), Ok(rdb::Decoded::String(_)));
+    }
 
     #[test]
     fn stream_payload_decodes_to_its_packed_form() {

@@ -33,6 +33,8 @@ pub struct Leaf {
     held_back: Vec<u8>,
     timed: Vec<(Db, Box<[u8]>)>,
     includes_field_ttls: bool,
+    /// Decides whether streams have their producers and their consumers' active times.
+    dialect: Dialect,
     back: BackLength,
     deferred: Vec<(Db, Box<[u8]>)>,
 }
@@ -54,6 +56,14 @@ impl Leaf {
         Leaf {
             includes_field_ttls: true,
             ..Leaf::default()
+        }
+    }
+
+    /// Like [`Leaf::with_field_ttls`], and with all state of streams, for Corewheel's own tools.
+    pub fn whole() -> Leaf {
+        Leaf {
+            dialect: Dialect::Redis8_8,
+            ..Leaf::with_field_ttls()
         }
     }
 
@@ -143,7 +153,7 @@ impl Leaf {
                     self.stream
                         .add(value, rest, self.back, encode_text_plain, &mut self.out)
                 }
-                _ => encoder(self.back, self.out.end()).elements(value_type, value),
+                _ => encoder(self.dialect, self.back, self.out.end()).elements(value_type, value),
             }
             return Ok(());
         }
@@ -158,19 +168,17 @@ impl Leaf {
             encode_length(usize::from(db.0), out);
         }
         if value_type == Type::Item {
-            out.push(OPCODE_AUX);
-            encode_text_plain(super::ITEM_FIELD, out);
-            encode_text_plain(record.encoded_prefix(), out);
+            super::item::encode_field(record.encoded_prefix(), out);
         }
         if let Some(deadline) = record.deadline() {
             out.push(OPCODE_EXPIRE_MS);
             out.extend_from_slice(&deadline.0.to_le_bytes());
         }
         usage_of(record.access()).encode(out);
-        out.push(format_of(Dialect::default(), value_type).0);
+        out.push(format_of(self.dialect, value_type).0);
         encode_text_plain(record.key(), out);
         if let SnapshotItem::StreamPart { rest, .. } = *item {
-            self.stream = stream::Parts::default();
+            self.stream = stream::Parts::new(self.dialect);
             self.stream
                 .add(value, rest, self.back, encode_text_plain, &mut self.out);
         } else if let Extent::First(total) = extent {
@@ -178,9 +186,9 @@ impl Leaf {
                 out.extend_from_slice(&TimedHashType::RDB_PARTS_BASE_MS.to_le_bytes());
             }
             encode_length(total as usize, out);
-            encoder(self.back, out).elements(value_type, value);
+            encoder(self.dialect, self.back, out).elements(value_type, value);
         } else {
-            encoder(self.back, out).value(value_type, value);
+            encoder(self.dialect, self.back, out).value(value_type, value);
         }
         Ok(())
     }
@@ -234,9 +242,9 @@ impl Leaf {
     }
 }
 
-fn encoder(back: BackLength, out: &mut Vec<u8>) -> Encoder<'_> {
+fn encoder(dialect: Dialect, back: BackLength, out: &mut Vec<u8>) -> Encoder<'_> {
     Encoder {
-        dialect: Dialect::default(),
+        dialect,
         back,
         text: encode_text_plain,
         out,

@@ -6,6 +6,7 @@
 use super::Decoded;
 use super::collection::{self, Collection, Read};
 use super::functions::OPCODE_FUNCTION;
+use super::item::{self, ItemValue};
 use super::source::{RETAINED_BYTES_MAX, ReadError, Source};
 use super::structure::{
     Family, OPCODE_KEY_METADATA, OtherKind, TYPE_ARRAY, skip_key_metadata, skip_value,
@@ -64,6 +65,8 @@ pub struct Entry<'a> {
 pub enum Value<'a> {
     /// A string.
     String(&'a [u8]),
+    /// A string with memcached flags, tags or a stale period.
+    Item(ItemValue<'a>),
     /// A list, set, sorted set, hash or stream.
     Collection(Collection<'a>),
     Json(&'a Document),
@@ -89,6 +92,11 @@ pub struct Position {
 const VERSION_CHECKSUM: u16 = 5;
 const MAGIC_BYTES: usize = 9;
 
+/// Value types count up from 0, and are far from this. Higher numbers are opcodes.
+const OPCODE_MIN: u8 = 100;
+/// Redis Enterprise: the recency of a key in RAM, and a hash slot. Each has one number.
+const OPCODE_RAM_LRU: u8 = 107;
+const OPCODE_SLOT_NUMBER: u8 = 121;
 const OPCODE_SLOT_IMPORT: u8 = 243;
 const OPCODE_SLOT_INFO: u8 = 244;
 const OPCODE_FUNCTION_EARLY: u8 = 246;
@@ -108,6 +116,8 @@ pub struct Reader<R> {
     db: u32,
     /// The expiry time of the next key.
     expires_at_ms: Option<u64>,
+    /// The item prefix of the current key, if it has one.
+    item_prefix: Option<Vec<u8>>,
     /// The type byte of the key in `name`, if the current item is a key.
     key_type: Option<u8>,
     /// The module of the last key that had one.
@@ -196,6 +206,7 @@ impl<R: BufRead> Reader<R> {
             version,
             db,
             expires_at_ms: None,
+            item_prefix: None,
             key_type: None,
             module_id: 0,
             search_definitions: None,
@@ -285,6 +296,7 @@ impl<R: BufRead> Reader<R> {
         self.text.shrink_to(RETAINED_BYTES_MAX);
         self.packed = Vec::new();
         self.extension = None;
+        self.item_prefix = None;
         self.key_type = None;
         loop {
             match self.source.byte()? {
@@ -299,6 +311,7 @@ impl<R: BufRead> Reader<R> {
                 }
                 OPCODE_FREQUENCY => usage.frequency = Some(self.source.byte()?),
                 OPCODE_IDLE => usage.idle_seconds = Some(self.source.length()?),
+                OPCODE_RAM_LRU | OPCODE_SLOT_NUMBER => self.skip_lengths(1)?,
                 OPCODE_SLOT_INFO => self.skip_lengths(3)?,
                 OPCODE_SLOT_IMPORT if self.family == Family::Valkey => {
                     self.source.skip_string()?;
@@ -321,7 +334,17 @@ impl<R: BufRead> Reader<R> {
                         expires,
                     });
                 }
-                OPCODE_AUX => return self.aux_field(),
+                OPCODE_AUX => {
+                    self.read_aux_field()?;
+                    if self.name != item::FIELD {
+                        return Ok(Item::About {
+                            name: &self.name,
+                            value: &self.text,
+                        });
+                    }
+                    // It is read with its key, so no resumable position lies between the two.
+                    self.item_prefix = Some(self.text.clone());
+                }
                 OPCODE_FUNCTION => return self.library(),
                 OPCODE_FUNCTION_EARLY => {
                     return self
@@ -337,6 +360,12 @@ impl<R: BufRead> Reader<R> {
                     return Ok(Item::ModuleData);
                 }
                 OPCODE_END => return self.end(),
+                // No key name need follow, and reading one could run past the end of the input.
+                OPCODE_MIN.. => {
+                    return self.source.damaged(
+                        "unknown opcode; a newer server or another product may have written it",
+                    );
+                }
                 kind => return self.key(kind),
             }
         }
@@ -361,12 +390,9 @@ impl<R: BufRead> Reader<R> {
         u32::try_from(number).or_else(|_| self.source.damaged("database number out of range"))
     }
 
-    fn aux_field(&mut self) -> Result<Item<'_>, ReadError> {
+    fn read_aux_field(&mut self) -> Result<(), ReadError> {
         if self.source.string(&mut self.name)? && self.source.string(&mut self.text)? {
-            Ok(Item::About {
-                name: &self.name,
-                value: &self.text,
-            })
+            Ok(())
         } else {
             self.source.damaged("auxiliary field exceeds 512 MiB")
         }
@@ -378,7 +404,15 @@ impl<R: BufRead> Reader<R> {
         let expires_at_ms = self.expires_at_ms.take();
         let value = match (kind, collection::form_of(kind, self.family)) {
             (TYPE_STRING, _) if self.source.string(&mut self.text)? && key_fits => {
-                Value::String(&self.text)
+                match self
+                    .item_prefix
+                    .as_ref()
+                    .map(|prefix| ItemValue::new(prefix, &self.text))
+                {
+                    None => Value::String(&self.text),
+                    Some(Some(item)) => Value::Item(item),
+                    Some(None) => return self.source.damaged("invalid item prefix"),
+                }
             }
             (TYPE_STRING, _) => Value::Other(OtherKind::LongString),
             (TYPE_MODULE, _) => {
@@ -437,5 +471,30 @@ impl<R: BufRead> Reader<R> {
         }
         self.ended = true;
         Ok(Item::End)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn file(opcode: &[u8]) -> Vec<u8> {
+        [b"REDIS0011", opcode, b"\x00\x01k\x01v\xff", &[0; 8]].concat()
+    }
+
+    #[test]
+    fn redis_enterprise_opcodes_are_skipped() {
+        let file = file(b"\x79\x7f\xff\x6b\x40\x43");
+        let mut reader = Reader::begin(&file[..]).unwrap();
+        assert!(matches!(reader.next(), Ok(Item::Key(entry)) if entry.key == b"k"));
+        assert_eq!(reader.next().unwrap(), Item::End);
+    }
+
+    #[test]
+    fn an_unknown_opcode_is_not_taken_for_truncation() {
+        let file = file(b"\x6c\x40\x43");
+        let mut reader = Reader::begin(&file[..]).unwrap();
+        let error = reader.next().unwrap_err().to_string();
+        assert!(error.contains("byte 10: unknown opcode"), "{error}");
     }
 }

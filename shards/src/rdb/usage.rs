@@ -28,6 +28,20 @@ impl KeyUsage {
         Some(frequency.saturating_sub(COUNTER_START))
     }
 
+    /// The options of `RESTORE` that set this state. Only Corewheel accepts `USES`.
+    pub fn restore_options(self) -> Vec<String> {
+        // `IDLETIME` and `FREQ` exclude each other.
+        let recency_or_frequency = match (self.idle_seconds, self.frequency) {
+            (Some(seconds), _) => Some(("IDLETIME", seconds.min(u32::MAX.into()))),
+            (None, frequency) => frequency.map(|frequency| ("FREQ", frequency.into())),
+        };
+        let use_count = self.use_count().map(|uses| ("USES", uses.into()));
+        let options = recency_or_frequency.into_iter().chain(use_count);
+        options
+            .flat_map(|(option, value)| [option.to_owned(), value.to_string()])
+            .collect()
+    }
+
     /// Appends the opcodes, which precede the key's type.
     pub(super) fn encode(self, out: &mut Vec<u8>) {
         if let Some(seconds) = self.idle_seconds {

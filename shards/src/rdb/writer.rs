@@ -5,10 +5,8 @@
 
 use super::collection::Collection;
 use super::functions::OPCODE_FUNCTION;
-use super::{
-    Dialect, Encoder, KeyUsage, VERSION_VALKEY, VERSION_WRITTEN, crc64_append, encode_length,
-    encode_text, format_of,
-};
+use super::item::{self, ItemValue};
+use super::{Dialect, Encoder, KeyUsage, crc64_append, encode_length, encode_text, format_of};
 use crate::value::Type;
 use std::io::{self, Write};
 
@@ -39,13 +37,8 @@ impl<W: Write> Writer<W> {
 
     /// Begins a file for a particular server.
     pub fn begin_for(dialect: Dialect, output: W) -> Writer<W> {
-        let magic = if dialect.is_valkey() {
-            format!("VALKEY{VERSION_VALKEY:03}")
-        } else {
-            format!("REDIS{VERSION_WRITTEN:04}")
-        };
         let mut buffer = Vec::with_capacity(BUFFER_BYTES);
-        buffer.extend_from_slice(magic.as_bytes());
+        buffer.extend_from_slice(dialect.magic().as_bytes());
         Writer {
             output,
             dialect,
@@ -95,6 +88,17 @@ impl<W: Write> Writer<W> {
         expires_at_ms: Option<u64>,
     ) -> io::Result<()> {
         self.key(Type::String, key, value, expires_at_ms)
+    }
+
+    /// Writes an item. Other servers load it as a plain string.
+    pub fn item(
+        &mut self,
+        key: &[u8],
+        value: ItemValue<'_>,
+        expires_at_ms: Option<u64>,
+    ) -> io::Result<()> {
+        item::encode_field(value.prefix(), &mut self.buffer);
+        self.string(key, value.text, expires_at_ms)
     }
 
     /// Writes a collection key.

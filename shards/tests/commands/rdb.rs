@@ -41,6 +41,7 @@ impl Contents {
             }) => {
                 let value = match value {
                     Value::String(text) => Ok(text.to_vec()),
+                    Value::Item(item) => Ok(item.text.to_vec()),
                     Value::Collection(collection) => Ok(describe(collection)),
                     Value::Json(document) => Ok(document.dump()),
                     Value::Bloom(filter) => Ok(filter.dump()),

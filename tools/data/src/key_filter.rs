@@ -20,6 +20,11 @@ impl KeyFilter {
         !self.included.is_empty() || !self.excluded.is_empty()
     }
 
+    /// Whether `--match` names the wanted keys.
+    pub(crate) fn selects(&self) -> bool {
+        !self.included.is_empty()
+    }
+
     pub(crate) fn includes(&self, key: &[u8]) -> bool {
         let matches = |pattern: &OsString| glob::matches(pattern.as_encoded_bytes(), key);
         (self.included.is_empty() || self.included.iter().any(matches))

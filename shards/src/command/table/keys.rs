@@ -113,8 +113,8 @@ const COMMANDS: &[Row] = &[
         .attributes(&[Attribute::Audited])
         .is_secret(is_migrate_secret)
         .docs(
-            "host port key destination-db:integer timeout:integer [COPY] [REPLACE] [AUTH password \
-             | AUTH2 username password] [KEYS key...]",
+            "host port key destination-db:integer timeout:integer [COPY] [REPLACE] [STRIP] [AUTH \
+             password | AUTH2 username password] [KEYS key...]",
             "Moves keys to another server, or copies them.",
         ),
     Row::new("move", 3, Shard(keys::r#move))
@@ -231,6 +231,7 @@ const COMMANDS: &[Row] = &[
         .key(1, OVERWRITE)
         .attributes(&[Attribute::OverwritesKeys])
         .writes(Form::Outcome, Events::Write(Classes::GENERIC, "restore"))
+        .sets_tags(dump::restores_tags)
         .ignores_old_value(|_| true)
         .docs(
             "key ttl serialized-value [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency] \

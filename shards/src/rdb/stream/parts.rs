@@ -4,9 +4,10 @@
 //! 16 bytes per pending entry.
 
 use super::{BackLength, Nodes, encode_id, raw};
+use crate::collection::stream::producers::Producers;
 use crate::collection::stream::{EntryId, Group, NodeLimits, Stream, StreamRest};
 use crate::rdb::chunks::Chunks;
-use crate::rdb::encode_length;
+use crate::rdb::{Dialect, encode_length};
 
 /// The encoder's state between parts.
 #[derive(Debug, Default)]
@@ -18,6 +19,10 @@ pub(in crate::rdb) struct Parts {
     len: usize,
     first: EntryId,
     group: Option<Open>,
+    /// Whether the RDB type has producers and active times.
+    is_whole: bool,
+    /// The encoded producers. The first part has them, but the format has them last.
+    producers: Vec<u8>,
 }
 
 /// An incomplete consumer group.
@@ -33,12 +38,20 @@ struct Open {
 #[derive(Debug)]
 struct Consumer {
     name: Box<[u8]>,
-    seen_ms: u64,
+    /// The seen time, and the active time if the RDB type has it.
+    times_ms: Vec<u64>,
     len: usize,
     pending: Chunks,
 }
 
 impl Parts {
+    pub(in crate::rdb) fn new(dialect: Dialect) -> Parts {
+        Parts {
+            is_whole: super::format_of(dialect).0 == super::TYPE_WITH_PRODUCERS,
+            ..Parts::default()
+        }
+    }
+
     /// Appends one packed part. `rest` describes the parts still to come, and `text` encodes
     /// strings.
     pub(in crate::rdb) fn add(
@@ -58,6 +71,10 @@ impl Parts {
                 .entries()
                 .first()
                 .map_or(EntryId::MIN, |entry| entry.id);
+            if self.is_whole {
+                let none = Producers::default();
+                super::encode_producers(part.producers().unwrap_or(&none), &mut self.producers);
+            }
         }
         if has_entries {
             self.len += part.entries().len();
@@ -77,6 +94,9 @@ impl Parts {
         }
         for (name, group) in part.groups() {
             self.add_group(name, group, rest, text, out);
+        }
+        if rest.is_over() {
+            out.end().append(&mut self.producers);
         }
     }
 
@@ -101,9 +121,10 @@ impl Parts {
                 .is_some_and(|last| *last.name == *consumer.name());
             if !has_begun {
                 open.close_consumer(text);
+                let times = [consumer.seen_ms, consumer.active_ms.unwrap_or(u64::MAX)];
                 let last = Consumer {
                     name: consumer.name().into(),
-                    seen_ms: consumer.seen_ms,
+                    times_ms: times[..=usize::from(self.is_whole)].to_vec(),
                     len: 0,
                     pending: Chunks::default(),
                 };
@@ -136,7 +157,7 @@ impl Open {
         };
         super::encode_consumer_head(
             &consumer.name,
-            &[consumer.seen_ms],
+            &consumer.times_ms,
             consumer.len,
             text,
             self.consumers.end(),

@@ -70,6 +70,7 @@ impl Encoding {
         let all = is_text(key)
             && match value {
                 Value::String(value) => is_text(value),
+                Value::Item(item) => is_text(item.text),
                 Value::Collection(value) if value.kind() == Kind::SortedSet => {
                     value.scored().all(|(member, _)| is_text(member))
                 }
@@ -119,6 +120,7 @@ impl Serialize for Shown<'_> {
         let encoding = self.encoding;
         match self.value {
             Value::String(value) => serializer.serialize_str(&encoding.put(value)),
+            Value::Item(item) => serializer.serialize_str(&encoding.put(item.text)),
             Value::Collection(value) => match value.kind() {
                 Kind::Hash => serializer.collect_map(
                     value
@@ -177,20 +179,29 @@ impl Serialize for Score {
     }
 }
 
+/// The `type` field of a record.
+pub(super) fn type_name(value: &Value<'_>) -> &'static str {
+    match value {
+        Value::String(_) | Value::Item(_) => "string",
+        Value::Collection(value) => value.kind().name(),
+        Value::Json(_) => "json",
+        Value::Bloom(_) => "bloom",
+        Value::Other(kind) => kind.name(),
+    }
+}
+
 impl<'a> Record<'a> {
     fn of(db: u32, key: &'a [u8], value: &'a Value<'a>, expires_at_ms: Option<u64>) -> Record<'a> {
         let encoding = Encoding::of(key, value);
-        let kind = match value {
-            Value::String(_) => "string",
-            Value::Collection(value) => value.kind().name(),
-            Value::Json(_) => "json",
-            Value::Bloom(_) => "bloom",
-            Value::Other(kind) => kind.name(),
-        };
         let dump = match value {
             Value::Collection(value) if value.has_metadata() => {
                 let mut payload = Vec::new();
                 value.encode(&mut payload);
+                Some(STANDARD.encode(payload))
+            }
+            Value::Item(item) if !item.attributes().is_empty() => {
+                let mut payload = Vec::new();
+                item.encode(&mut payload);
                 Some(STANDARD.encode(payload))
             }
             _ => None,
@@ -202,7 +213,7 @@ impl<'a> Record<'a> {
             value: Shown { value, encoding },
             expires_at_ms,
             encoding,
-            kind,
+            kind: type_name(value),
         }
     }
 
@@ -210,6 +221,7 @@ impl<'a> Record<'a> {
     fn cells(&self, key: &[u8]) -> io::Result<[String; 2]> {
         let value = match self.value.value {
             Value::String(value) => self.encoding.put(value).into_owned(),
+            Value::Item(item) => self.encoding.put(item.text).into_owned(),
             Value::Json(document) if self.encoding == Encoding::Base64 => {
                 STANDARD.encode(document.root().to_json())
             }
@@ -333,8 +345,7 @@ impl Sink {
         })
     }
 
-    /// Writes a function library, which must precede all databases. JSON Lines and CSV omit
-    /// libraries.
+    /// Writes a function library. JSON Lines and CSV omit libraries.
     pub(crate) fn library(&mut self, code: &[u8]) -> io::Result<()> {
         match self {
             Sink::Rdb(writer) => writer.library(code),
@@ -355,7 +366,7 @@ impl Sink {
         writer.about(crate::search_indexes::RDB_FIELD, &STANDARD.encode(encoded))
     }
 
-    /// Starts a database with approximately `keys` keys.
+    /// Selects the database of the next values. It has approximately `keys` keys in all.
     pub(crate) fn database(&mut self, db: u32, keys: u64) -> io::Result<()> {
         match self {
             Sink::Rdb(writer) => writer.database(db, keys, 0),
@@ -380,6 +391,7 @@ impl Sink {
         match self {
             Sink::Rdb(writer) => match value {
                 Value::String(value) => writer.string(key, value, expires_at_ms),
+                Value::Item(item) => writer.item(key, *item, expires_at_ms),
                 Value::Collection(value) => writer.collection(key, value, expires_at_ms),
                 Value::Json(document) => document.write_rdb(writer, key, expires_at_ms),
                 Value::Bloom(filter) => filter.write_rdb(writer, key, expires_at_ms),

@@ -1,4 +1,4 @@
-//! Finds the data of a Corewheel server that an export cannot hold, so that the report can name it.
+//! Finds the data of a server that an export cannot hold, or that its user cannot list.
 
 use super::formats::Format;
 use crate::ToolError;
@@ -12,10 +12,7 @@ use wire::{Code, ServerError};
 /// A kind of data, the command that shows it in a database, and whether the reply shows any.
 type Probe = (&'static str, &'static [u8], fn(&Answer) -> bool);
 
-const PROBES: [Probe; 5] = [
-    ("the tags of cached items", b"CACHE.INFO", |reply| {
-        is_counted(reply, "tag-entries")
-    }),
+const PROBES: [Probe; 4] = [
     ("versioned keys", b"KV.STATUS", |reply| {
         is_counted(reply, "keys") || is_counted(reply, "changes")
     }),
@@ -25,21 +22,45 @@ const PROBES: [Probe; 5] = [
     ("state machines", b"SM.MACHINES", has_machines),
     ("job queues", b"JOB.QUEUES", is_nonempty),
 ];
-const INDEX_PROBE: Probe = ("search indexes", b"FT._LIST", is_nonempty);
+const INDEXES: &str = "search indexes";
+const INDEX_PROBE: Probe = (INDEXES, b"FT._LIST", is_nonempty);
 
 /// One line for each kind of data that the source has, or may have, and `format` leaves out.
 pub(super) fn find(source: &mut Deployment, format: Format) -> Result<BTreeSet<String>, ToolError> {
     let mut lines = BTreeSet::new();
-    if source.is_corewheel() {
-        for node in source.primaries().to_vec() {
-            lines.extend(find_in_group(&mut source.connect(node)?, format)?);
+    for node in source.primaries().to_vec() {
+        let peer = &mut source.connect(node)?;
+        if source.is_corewheel() {
+            lines.extend(find_in_group(peer, format)?);
+        } else {
+            let reply = peer.probe(&[b"FT._LIST"])?;
+            lines.extend(describe_definitions(INDEXES, &reply, format));
+        }
+        // For an RDB file, reading the libraries shows whether that is allowed.
+        if format != Format::Rdb {
+            let reply = peer.probe(&[b"FUNCTION", b"LIST"])?;
+            lines.extend(describe_definitions("function libraries", &reply, format));
         }
     }
     Ok(lines)
 }
 
+/// Describes the reply that lists indexes or libraries, unless nothing is left out.
+fn describe_definitions(kind: &str, reply: &Answer, format: Format) -> Option<String> {
+    match reply {
+        Answer::Error(text) if Code::of(text) == Code::NoPerm => Some(unlisted(kind)),
+        _ if format != Format::Rdb && is_nonempty(reply) => {
+            Some(format!("{kind}, which only the rdb format holds"))
+        }
+        _ => None,
+    }
+}
+
+fn unlisted(kind: &str) -> String {
+    format!("{kind}, if there are any (this user cannot list them)")
+}
+
 fn find_in_group(peer: &mut Peer, format: Format) -> Result<Vec<String>, ToolError> {
-    let index_probe = (format != Format::Rdb).then_some(INDEX_PROBE);
     let mut databases = BTreeMap::<(&str, bool), Vec<String>>::new();
     for db in (0..=u16::MAX).map(|db| db.to_string()) {
         match peer.probe(&[b"SELECT", db.as_bytes()])? {
@@ -49,12 +70,13 @@ fn find_in_group(peer: &mut Peer, format: Format) -> Result<Vec<String>, ToolErr
             Answer::Error(_) => break,
             _ => {}
         }
-        for (kind, command, shows_any) in PROBES.into_iter().chain(index_probe) {
+        for (kind, command, shows_any) in PROBES.into_iter().chain([INDEX_PROBE]) {
             match peer.probe(&[command])? {
                 // Another group holds it, or the server lacks the feature.
                 Answer::Error(text)
                     if Code::of(&text) == Code::Moved || is_unknown_command(&text) => {}
                 Answer::Error(_) => databases.entry((kind, false)).or_default().push(db.clone()),
+                _ if kind == INDEXES && format == Format::Rdb => {}
                 reply if shows_any(&reply) => {
                     databases.entry((kind, true)).or_default().push(db.clone())
                 }
@@ -64,18 +86,16 @@ fn find_in_group(peer: &mut Peer, format: Format) -> Result<Vec<String>, ToolErr
     }
     let describe = |((kind, is_known), databases): ((&str, bool), Vec<String>)| match is_known {
         true => format!("{kind} in database {}", databases.join(", ")),
-        false => format!("{kind}, if there are any; this user cannot list them"),
+        false => unlisted(kind),
     };
     let mut lines: Vec<String> = databases.into_iter().map(describe).collect();
-    if format != Format::Rdb && is_nonempty(&peer.probe(&[b"FUNCTION", b"LIST"])?) {
-        lines.push("function libraries, which only the rdb format holds".to_owned());
-    }
     let sql_port = peer.probe(&[b"CONFIG", b"GET", b"sql-port"])?;
-    if matches!(
-        value_of(&sql_port, "sql-port"),
-        Some(Answer::Bulk(port)) if port.first().is_some_and(u8::is_ascii_digit)
-    ) {
-        lines.push("SQL databases".to_owned());
+    match (&sql_port, value_of(&sql_port, "sql-port")) {
+        (Answer::Error(_), _) => lines.push(unlisted("SQL databases")),
+        (_, Some(Answer::Bulk(port))) if port.first().is_some_and(u8::is_ascii_digit) => {
+            lines.push("SQL databases".to_owned())
+        }
+        _ => {}
     }
     Ok(lines)
 }

@@ -3,16 +3,28 @@
 
 use crate::ToolError;
 use shards::command::{COMMANDS_BY_NUMBER, Resolved, keys_of, resolve};
+use shards::rdb::{ITEM_NOTE_START, ItemAttributes};
 use upstream::{CommandClass, search_definition};
 use wire::{Args, Limits, Parsed, parse, put_request};
 
+pub(super) const ANNOTATE: &[u8] = b"CACHE.ANNOTATE";
 const TRANSACTION_BYTES_MAX: usize = 1024 * 1024 * 1024;
 
-pub(super) const ITEM_PREFIX_DROPPED: &str =
-    "the item becomes a plain string, which CACHE.INVALIDATE does not find";
-
-fn is_item_note(argument: &[u8]) -> bool {
-    argument.starts_with(shards::rdb::ITEM_NOTE_START)
+/// The `CACHE.ANNOTATE` request that a primary's note stands for, if it is about an item with
+/// attributes.
+fn annotation(ping: Args<'_>) -> Result<Option<Vec<u8>>, ToolError> {
+    let Some(note) = ping
+        .iter_from(1)
+        .find(|note| note.starts_with(ITEM_NOTE_START))
+    else {
+        return Ok(None);
+    };
+    with_args(note, |fields| {
+        let (key, prefix) = (fields.get(2), fields.get(3));
+        let attributes = ItemAttributes::of_prefix(prefix)
+            .ok_or_else(|| ToolError::new("the source sent an invalid item prefix"))?;
+        Ok((!attributes.is_empty()).then(|| request(&[ANNOTATE, key, prefix])))
+    })
 }
 
 /// Receives the contents of a command stream.
@@ -74,13 +86,12 @@ impl Commands {
                 }
             }
             CommandClass::Acknowledge => return Ok(true),
-            CommandClass::Nothing if args.iter_from(1).any(is_item_note) => {
-                with_args(&request(&[b"CACHE.ANNOTATE"]), |args| {
-                    target.skip(self.db, args, ITEM_PREFIX_DROPPED);
-                    Ok(())
-                })?
+            CommandClass::Nothing => {
+                if let Some(raw) = annotation(args)? {
+                    with_args(&raw, |args| self.write(&raw, args, target))?;
+                }
             }
-            CommandClass::Nothing | CommandClass::Tell => {}
+            CommandClass::Tell => {}
             CommandClass::Change => self.write(raw, args, target)?,
             CommandClass::Remove(key) => {
                 target.skip(self.db, args, "unsupported value type");

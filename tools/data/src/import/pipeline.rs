@@ -5,12 +5,11 @@
 //! key. A command that may have run, or that another one has overtaken, must not be repeated: its
 //! keys are *in doubt*, and a live import copies them again.
 
-use super::commands::{keys_of_args, with_args};
+use super::commands::{ANNOTATE, keys_of_args, with_args};
 use super::report::Tally;
 use crate::ToolError;
 use crate::deployment::{Deployment, Destination, NodeId, Refusal, Retry};
-use shards::rdb::Dialect;
-use shards::rdb::Value;
+use shards::rdb::{Dialect, ItemAttributes, RdbError, Value};
 use std::collections::{BTreeSet, HashSet, VecDeque};
 use upstream::{Answer, Storing, is_repeated_definition};
 use wire::error::is_unknown_command;
@@ -91,6 +90,8 @@ struct Deferred {
 pub(crate) struct Pipeline {
     target: Deployment,
     dialect: Option<Dialect>,
+    /// Items are stored as plain strings.
+    pub(super) strips_items: bool,
     /// By [`NodeId`].
     queues: Vec<Queue>,
     /// The databases for which the target has accepted `SELECT`.
@@ -111,6 +112,7 @@ impl Pipeline {
         Pipeline {
             dialect: target.dialect(),
             target,
+            strips_items: false,
             queues: Vec::new(),
             confirmed: BTreeSet::new(),
             accepts_use_counts: None,
@@ -154,9 +156,16 @@ impl Pipeline {
         mut storing: Storing,
         tally: &mut Tally,
     ) -> Result<(), ToolError> {
-        if let Value::Other(_) = value {
-            return Ok(());
-        }
+        let value = &match *value {
+            Value::Other(_) => return Ok(()),
+            Value::Item(item) if self.strips_items || item.attributes().is_empty() => {
+                Value::String(item.text)
+            }
+            Value::Item(item) if self.dialect.is_some() => {
+                return Err(item_refusal(db, key, item.attributes()));
+            }
+            value => value,
+        };
         if storing.usage.use_count().is_some() && !self.accepts_use_counts(tally)? {
             storing.usage.frequency = None;
         }
@@ -186,6 +195,9 @@ impl Pipeline {
         args: &[&[u8]],
         tally: &mut Tally,
     ) -> Result<(), ToolError> {
+        if self.strips_items && args[0] == ANNOTATE {
+            return Ok(());
+        }
         self.submit(purpose, db, key, tally, |out| put_request(out, args))
     }
 
@@ -591,6 +603,13 @@ impl Pipeline {
             _ if FATAL.contains(&code) || matches!(code, Code::Moved | Code::Ask) => {}
             Purpose::Prefix | Purpose::Required => {}
             Purpose::Key | Purpose::KeyAgain => {
+                if text == RdbError::Format.text() {
+                    // An earlier release, or an unknown product, cannot read the payload of an item.
+                    with_args(raw, |args| match ItemAttributes::of_payload(args.get(3)) {
+                        Some(attributes) => Err(item_refusal(request.db, args.get(1), attributes)),
+                        None => Ok(()),
+                    })?;
+                }
                 tally.db(request.db).skipped += 1;
                 let key = keys_in(raw)?.remove(0);
                 tally.skip_named("key", &key_label(request.db, &key), &reason_of(text));
@@ -643,6 +662,14 @@ fn keys_in(raw: &[u8]) -> Result<Vec<Vec<u8>>, ToolError> {
 pub(super) fn key_label(db: u32, key: &[u8]) -> String {
     let shown = key[..key.len().min(128)].escape_ascii();
     format!("key \"{shown}\" in database {db}")
+}
+
+fn item_refusal(db: u32, key: &[u8], attributes: ItemAttributes<'_>) -> ToolError {
+    ToolError::new(format!(
+        "the target cannot store the {attributes} of {}; pass --strip-items to import such keys as \
+         plain strings",
+        key_label(db, key)
+    ))
 }
 
 fn reason_of(error: &str) -> String {

@@ -90,10 +90,6 @@ impl Import {
 
     fn auxiliary_field(&mut self, name: &[u8], value: &[u8]) -> Result<(), ToolError> {
         match name {
-            rdb::ITEM_FIELD => self.position.tally.skip(
-                "tags and stale period",
-                super::commands::ITEM_PREFIX_DROPPED,
-            ),
             _ if self.live => {
                 self.position.db = stream_database(name, value).unwrap_or(self.position.db)
             }
