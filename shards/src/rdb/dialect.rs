@@ -1,17 +1,32 @@
 //! Encodings on which Redis and Valkey versions disagree.
 //!
-//! - A listpack string of 16,378, 2,097,146 or 268,435,450 bytes has a back-length that is one byte
-//!   shorter since Redis 8.8 and Valkey 9.1. The RDB version does not tell the forms apart, and a
-//!   server crashes when it reads the form it does not write. Only streams are affected, because
-//!   Corewheel writes no other type as a listpack.
+//! - A listpack string of 16,378, 2,097,146 or 268,435,450 bytes has a padded or a minimal
+//!   back-length. No encoding suits every server, and one that gets the wrong form may crash. Only
+//!   streams are affected, because Corewheel writes no other type as a listpack.
 //! - Hashes with field expiry are type 24 in Redis and type 22 in Valkey.
 //! - Older servers and Valkey cannot read a stream's idempotent producers.
+//!
+//! | Server | Reads the padded back-length | Reads the minimal one |
+//! | --- | --- | --- |
+//! | Redis before 8.8, Valkey before 9.1 | Yes | No |
+//! | Redis 8.8.0 to 8.8.4 and 8.10.0 to 8.10.3 | No | Yes |
+//! | Later Redis 8.8 | Yes | In RDB 14 |
+//! | Later Redis 8.10, and Redis 8.12 | Yes | In RDB 14 and 15 |
+//! | Valkey 9.1.0 to 9.1.2 | No | Yes |
+//! | Later Valkey | Yes | Yes |
+//!
+//! So the minimal form in RDB 14 suits every Redis since 8.8, whatever its patch number.
 
 use super::listpack::BackLength;
-use super::{Collection, Encoder, decode, encode_text_plain, stream};
+use super::{
+    Collection, Encoder, VERSION_VALKEY, VERSION_WRITTEN, decode, encode_text_plain, stream,
+};
 use crate::collection::hash::TimedHashType;
 use crate::storage::record::Kind;
 use crate::value::{Type, ValueType};
+
+/// The RDB version of Redis 8.8. Its successors expect minimal back-lengths only under this label.
+pub(super) const VERSION_MINIMAL_BACK_LENGTH: u16 = 14;
 
 /// The server that will read an RDB file or a `DUMP` payload.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -57,6 +72,15 @@ impl Dialect {
         matches!(self, Dialect::Valkey9_0 | Dialect::Valkey9_1)
     }
 
+    /// The first bytes of an RDB file.
+    pub(super) fn magic(self) -> String {
+        match self {
+            Dialect::Redis7 => format!("REDIS{VERSION_WRITTEN:04}"),
+            Dialect::Redis8_8 => format!("REDIS{VERSION_MINIMAL_BACK_LENGTH:04}"),
+            Dialect::Valkey9_0 | Dialect::Valkey9_1 => format!("VALKEY{VERSION_VALKEY:03}"),
+        }
+    }
+
     pub(super) fn back_length(self) -> BackLength {
         if matches!(self, Dialect::Redis8_8 | Dialect::Valkey9_1) {
             BackLength::Minimal
@@ -95,7 +119,49 @@ impl Collection<'_> {
 mod tests {
     use super::*;
     use crate::EntryId;
-    use crate::rdb::Decoded;
+    use crate::rdb::{Decoded, Item, Reader, Writer};
+
+    fn stream_with(length: usize) -> Decoded<'static> {
+        let fields = vec![b"f".to_vec(), vec![b'x'; length]];
+        Decoded::stream(&[(EntryId { ms: 1, seq: 1 }, fields)]).unwrap()
+    }
+
+    /// Each release comes with the RDB versions in which it reads the padded and the minimal form.
+    #[test]
+    fn each_release_gets_a_back_length_that_it_reads() {
+        let (all, none) = (1..81, 0..0);
+        let value = stream_with(16_378);
+        let stream = value.collection().unwrap();
+        for (server, release, padded, minimal) in [
+            ("redis", "7.4.2", &all, &none),
+            ("redis", "8.6.10", &all, &none),
+            ("redis", "8.8.4", &none, &(1..15)),
+            ("redis", "8.8.5", &(1..15), &(14..15)),
+            ("redis", "8.10.3", &none, &(1..16)),
+            ("redis", "8.10.4", &(1..16), &(14..16)),
+            ("redis", "8.12.2", &(1..18), &(14..16)),
+            ("valkey", "9.0.9", &all, &none),
+            ("valkey", "9.1.2", &none, &all),
+            ("valkey", "9.2.2", &all, &all),
+        ] {
+            let dialect = Dialect::of(server, release).unwrap();
+            let mut payload = Vec::new();
+            stream.encode_plain_for(dialect, &mut payload);
+            let has = |form: &[u8]| payload.windows(form.len()).any(|bytes| bytes == form);
+            assert_ne!(has(b"x\x00\xff\xff"), has(b"x\x7f\xff"));
+            let versions = if has(b"x\x7f\xff") { minimal } else { padded };
+            let (_, version) = crate::rdb::open(&payload).unwrap();
+            assert!(versions.contains(&version), "a payload for {release}");
+
+            let mut writer = Writer::begin_for(dialect, Vec::new());
+            writer.collection(b"k", &stream, None).unwrap();
+            let file = writer.end().unwrap();
+            let mut reader = Reader::begin(&file[..]).unwrap();
+            let version = reader.position().version;
+            assert!(versions.contains(&version), "a file for {release}");
+            assert!(matches!(reader.next(), Ok(Item::Key(key)) if key.value == value.value()));
+        }
+    }
 
     #[test]
     fn both_back_length_forms_are_written_and_read() {
@@ -105,11 +171,7 @@ mod tests {
             (16_379, false),
             (2_097_146, true),
         ] {
-            let value = Decoded::stream(&[(
-                EntryId { ms: 1, seq: 1 },
-                vec![b"f".to_vec(), vec![b'x'; length]],
-            )])
-            .unwrap();
+            let value = stream_with(length);
             let [old, new] = [Dialect::Redis7, Dialect::Valkey9_1].map(|dialect| {
                 let mut payload = Vec::new();
                 value

@@ -12,6 +12,7 @@ mod node;
 mod parts;
 
 use super::collection::INVALID_ENCODING;
+use super::dialect::VERSION_MINIMAL_BACK_LENGTH;
 use super::listpack::{self, BackLength};
 use super::source::{ReadError, Source};
 use super::{
@@ -49,7 +50,7 @@ const AMBIGUOUS_BYTES_MIN: usize = 16_378;
 /// The type and the RDB version of [`encode`].
 pub(crate) fn format_of(dialect: Dialect) -> (u8, u16) {
     match dialect {
-        Dialect::Redis8_8 => (TYPE_WITH_PRODUCERS, VERSION_WITH_PRODUCERS),
+        Dialect::Redis8_8 => (TYPE_WITH_PRODUCERS, VERSION_MINIMAL_BACK_LENGTH),
         _ => (TYPE_WRITTEN, VERSION_WRITTEN),
     }
 }

@@ -451,7 +451,8 @@ fn invalid_files_fail_with_an_offset() {
     };
     damaged_at(b"\x06\x01k", 12);
     damaged_at(b"\x08\x01k", 12);
-    damaged_at(b"\x7f\x01k", 12);
+    damaged_at(b"\x3f\x01k", 12);
+    damaged_at(b"\x7f\x01k", 10);
     damaged_at(b"\xf6", 10);
     damaged_at(b"\xfe\x81\x00\x00\x00\x01\x00\x00\x00\x00", 19);
     damaged_at(b"\x00\xc4", 11);
