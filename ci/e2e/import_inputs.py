@@ -50,6 +50,22 @@ def case_table(ours: Server) -> None:
         assert ask(ours, "DBSIZE") == 0
 
 
+def case_ambiguous_table(ours: Server) -> None:
+    """The error names the line, and a flag that imports the file."""
+    path = Path(ours.folder.name, "books.tsv")
+    for text, line, flags, title in [
+        ('id\ttitle\n1\t"Dune" in paperback\n', 2, ["--no-quotes"], b'"Dune" in paperback'),
+        ("Exported\tMonday\nid\ttitle\n1\tDune\n", 1, ["--header-line", "2"], b"Dune"),
+    ]:
+        ask(ours, "FLUSHALL")
+        path.write_text(text)
+        command = ["import", path, "--to", url(ours), "--hash-key", "book:{id}"]
+        report = run_tool(*command, status=1)
+        assert f"line {line}" in report and " ".join(flags) in report and ask(ours, "DBSIZE") == 0, report
+        run_tool(*command, *flags)
+        assert ask(ours, "HGET", "book:1", "title") == title and ask(ours, "DBSIZE") == 1
+
+
 def case_check_of_default_servers(ours: Server) -> None:
     for binary in PEERS:
         with Server(binary, extra=["--repl-diskless-sync-delay", "0"]) as source:
@@ -75,6 +91,6 @@ def case_check_finds_problems(_: Server) -> None:
 
 
 if __name__ == "__main__":
-    cases = [case_compressed_files, case_table, case_check_of_default_servers, case_check_finds_problems]
+    cases = [case_compressed_files, case_table, case_ambiguous_table, case_check_of_default_servers, case_check_finds_problems]
     with resp_server() as corewheel:
         run_functions(with_arguments(cases, corewheel))

@@ -1,6 +1,8 @@
 //! Reads CSV and JSON Lines: files from `corewheel export`, tables with `key` and `value` columns
 //! from elsewhere, and [other tables](super::table).
 
+use super::header::{AmbiguousTitle, CsvOptions, Header};
+use super::rows::{RECORD_BYTES_MAX, Row, RowError, Rows};
 use super::table::{self, KeyTemplate};
 use crate::export::formats::Format;
 use base64::Engine;
@@ -18,7 +20,6 @@ use wire::error::without_generic_code;
 
 /// The CSV header must be within this many bytes of the start.
 const HEAD_BYTES: usize = 64 * 1024;
-const RECORD_BYTES_MAX: u64 = 2 << 30;
 const COLUMNS: [&str; 7] = [
     "db",
     "key",
@@ -28,9 +29,6 @@ const COLUMNS: [&str; 7] = [
     "type",
     "dump",
 ];
-/// A row appended to CSV input. The parser accepts an unclosed quote, and then this row ends up
-/// inside the last field.
-const END_ROW: &[u8] = b"\n\xff";
 
 const KEY_AND_VALUE: [&str; 2] = ["key", "value"];
 pub(super) const NOT_UTF8: &str = "the text is not UTF-8; save the file as UTF-8";
@@ -40,8 +38,8 @@ pub(super) const TOO_MANY_CELLS: &str =
 /// How the records of a text file become keys.
 #[derive(Clone, Copy)]
 pub(super) enum Layout<'a> {
-    Keys(Format),
-    Table(&'a KeyTemplate),
+    Keys(Format, CsvOptions),
+    Table(&'a KeyTemplate, CsvOptions),
 }
 
 /// The cells of a record in the order of [`COLUMNS`].
@@ -55,7 +53,9 @@ pub(super) fn detect(path: &Path, head: &[u8]) -> Option<Format> {
         None
     } else if head.trim_ascii_start().starts_with(b"{") {
         Some(Format::Jsonl)
-    } else if extension != "aof" && find_header(head, &KEY_AND_VALUE).is_some() {
+    } else if extension != "aof"
+        && Header::find(head, &KEY_AND_VALUE, CsvOptions::default()).is_some()
+    {
         Some(Format::Csv)
     } else {
         match &*extension {
@@ -66,14 +66,6 @@ pub(super) fn detect(path: &Path, head: &[u8]) -> Option<Format> {
     }
 }
 
-fn csv_reader<R: Read>(delimiter: u8, input: R) -> csv::Reader<R> {
-    csv::ReaderBuilder::new()
-        .delimiter(delimiter)
-        .has_headers(false)
-        .flexible(true)
-        .from_reader(input)
-}
-
 fn column_index(name: &[u8]) -> Option<usize> {
     let name = String::from_utf8_lossy(name)
         .trim()
@@ -82,37 +74,15 @@ fn column_index(name: &[u8]) -> Option<usize> {
     COLUMNS.iter().position(|column| *column == name)
 }
 
-/// The offset and delimiter of the first line that names these columns.
-fn find_header(head: &[u8], columns: &[&str]) -> Option<(usize, u8)> {
-    let mut offset = 0;
-    for line in head[..head.len().min(HEAD_BYTES)].split_inclusive(|byte| b"\r\n".contains(byte)) {
-        for delimiter in *b",;\t|" {
-            let has = |name: &[u8]| {
-                line.split(|byte| *byte == delimiter).any(|cell| {
-                    String::from_utf8_lossy(cell)
-                        .trim()
-                        .trim_matches('"')
-                        .trim()
-                        .as_bytes()
-                        .eq_ignore_ascii_case(name)
-                })
-            };
-            if columns.iter().all(|name| has(name.as_bytes())) {
-                return Some((offset, delimiter));
-            }
-        }
-        offset += line.len();
-    }
-    None
-}
-
 /// Why reading stopped.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum TextError {
     #[error(transparent)]
     Io(#[from] io::Error),
     #[error(transparent)]
-    Csv(#[from] csv::Error),
+    Row(#[from] RowError),
+    #[error(transparent)]
+    Title(#[from] AmbiguousTitle),
     #[error("the file is UTF-32, or UTF-16 without a byte-order mark; save it as UTF-8")]
     WideEncoding,
     #[error(
@@ -122,6 +92,8 @@ pub(super) enum TextError {
     NoHeader,
     #[error("no header row with the columns of --hash-key ({0}) in the first 64 KiB")]
     NoKeyColumns(String),
+    #[error("line {0}, which --header-line names, does not have the columns {1}")]
+    NotHeader(u64, String),
     #[error("line {0}: {1}")]
     Record(u64, String),
 }
@@ -151,15 +123,15 @@ pub(super) fn read(
         .as_slice()
         .chain(io::BufReader::with_capacity(HEAD_BYTES, text));
     match layout {
-        Layout::Keys(Format::Csv) => return read_csv(input, visit),
-        Layout::Table(template) => return read_table(template, input, visit),
-        Layout::Keys(_) => {}
+        Layout::Keys(Format::Csv, options) => return read_csv(options, input, visit),
+        Layout::Table(template, options) => return read_table(template, options, input, visit),
+        Layout::Keys(..) => {}
     }
     let mut line = Vec::new();
     let mut number = 0;
     while input
         .by_ref()
-        .take(RECORD_BYTES_MAX)
+        .take(RECORD_BYTES_MAX as u64)
         .read_until(b'\n', &mut line)?
         > 0
     {
@@ -176,10 +148,27 @@ pub(super) fn read(
     Ok(true)
 }
 
-fn read_csv(mut input: impl BufRead, visit: &mut Visit<'_>) -> Result<bool, TextError> {
-    let header = find_header(input.fill_buf()?, &KEY_AND_VALUE).ok_or(TextError::NoHeader)?;
+/// The header that names `columns`. `None` if no line does, and the user has named none.
+fn find_header(
+    input: &mut impl BufRead,
+    columns: &[&str],
+    options: CsvOptions,
+) -> Result<Option<Header>, TextError> {
+    let header = Header::find(input.fill_buf()?, columns, options);
+    match (&header, options.header_line) {
+        (None, Some(line)) => Err(TextError::NotHeader(line.get(), columns.join(", "))),
+        _ => Ok(header),
+    }
+}
+
+fn read_csv(
+    options: CsvOptions,
+    mut input: impl BufRead,
+    visit: &mut Visit<'_>,
+) -> Result<bool, TextError> {
+    let header = find_header(&mut input, &KEY_AND_VALUE, options)?.ok_or(TextError::NoHeader)?;
     let mut columns = None;
-    read_rows(input, header, |header, row| {
+    read_rows(input, &header, options, |header, row| {
         let columns =
             columns.get_or_insert_with(|| Vec::from_iter(header.iter().map(column_index)));
         decode(csv_cells(header, columns, row)?, visit)
@@ -188,14 +177,15 @@ fn read_csv(mut input: impl BufRead, visit: &mut Visit<'_>) -> Result<bool, Text
 
 fn read_table(
     template: &KeyTemplate,
+    options: CsvOptions,
     mut input: impl BufRead,
     visit: &mut Visit<'_>,
 ) -> Result<bool, TextError> {
     let columns = template.columns();
-    let header = find_header(input.fill_buf()?, &columns);
+    let header = find_header(&mut input, &columns, options)?;
     let header = header.ok_or_else(|| TextError::NoKeyColumns(columns.join(", ")))?;
     let mut is_header_checked = false;
-    read_rows(input, header, |header, row| {
+    read_rows(input, &header, options, |header, row| {
         if !std::mem::replace(&mut is_header_checked, true) {
             table::check_header(header)?;
         }
@@ -209,45 +199,39 @@ fn read_table(
     })
 }
 
-/// Visits each row that is not blank, with the header, which is at `offset`.
+/// Visits each row that is not blank, with the names of the columns.
 fn read_rows(
     mut input: impl BufRead,
-    (offset, delimiter): (usize, u8),
+    header: &Header,
+    options: CsvOptions,
     mut visit: impl FnMut(&csv::ByteRecord, &csv::ByteRecord) -> Result<bool, String>,
 ) -> Result<bool, TextError> {
-    let head = input.fill_buf()?;
-    let newlines = |bytes: &[u8]| bytes.iter().filter(|byte| **byte == b'\n').count() as u64;
-    let title_lines = newlines(&head[..offset]);
-    // With CRLF, the parser stops at the CR and has not counted the line yet.
-    let is_lf = head[offset..].iter().find(|byte| b"\r\n".contains(byte)) != Some(&b'\r');
-    input.consume(offset);
-    let mut reader = csv_reader(delimiter, input.chain(END_ROW).take(RECORD_BYTES_MAX));
-    let mut header = csv::ByteRecord::new();
-    let mut row = csv::ByteRecord::new();
-    reader.read_byte_record(&mut header)?;
-    if header.len() > 1 && header.iter().skip(1).all(|name| name.starts_with(b" ")) {
+    let padded_title = header.check_title()?;
+    input.consume(header.offset);
+    let mut rows = Rows::new(input, header.delimiter, !options.no_quotes, header.row.line);
+    let mut row = Row::default();
+    // The search saw one line, but a quoted name may have several.
+    rows.read(&mut row)?;
+    let names = row.cells.clone();
+    if names.len() > 1 && names.iter().skip(1).all(|name| name.starts_with(b" ")) {
         return Err(TextError::Record(
-            title_lines + 1,
+            row.line,
             "spaces follow the delimiters and would become part of the keys and values; remove them"
                 .into(),
         ));
     }
-    while reader.read_byte_record(&mut row)? {
-        let line = (title_lines + reader.position().line())
-            .saturating_sub(newlines(row.as_slice()) + u64::from(is_lf));
-        let failed = |error| TextError::Record(line, error);
-        if row.as_slice().ends_with(END_ROW) || reader.get_ref().limit() == 0 {
-            return Err(TextError::Record(
-                line + u64::from(is_lf),
-                "a quote is not closed, or the record exceeds 2 GiB".into(),
-            ));
+    while rows.read(&mut row)? {
+        if row.is_blank() {
+            continue;
         }
-        reader.get_mut().set_limit(RECORD_BYTES_MAX);
-        let is_data = !row.as_slice().trim_ascii().is_empty() && row.as_slice() != &END_ROW[1..];
-        if row == header {
+        if let Some(title) = padded_title {
+            header.check_record(title, &row)?;
+        }
+        let failed = |error| TextError::Record(row.line, error);
+        if row.cells == names {
             return Err(failed("the header row is repeated".into()));
         }
-        if is_data && !visit(&header, &row).map_err(failed)? {
+        if !visit(&names, &row.cells).map_err(failed)? {
             return Ok(false);
         }
     }
@@ -523,18 +507,22 @@ mod tests {
 
     fn strings(format: Format, text: &[u8]) -> Result<Vec<String>, TextError> {
         let mut found = Vec::new();
-        read(Layout::Keys(format), text, &mut |entry| {
-            match entry.value {
-                Value::String(value) => found.push(format!(
-                    "{}={}",
-                    entry.key.escape_ascii(),
-                    value.escape_ascii()
-                )),
-                Value::Json(document) => found.push(document.root().to_json()),
-                _ => {}
-            }
-            Ok(true)
-        })?;
+        read(
+            Layout::Keys(format, CsvOptions::default()),
+            text,
+            &mut |entry| {
+                match entry.value {
+                    Value::String(value) => found.push(format!(
+                        "{}={}",
+                        entry.key.escape_ascii(),
+                        value.escape_ascii()
+                    )),
+                    Value::Json(document) => found.push(document.root().to_json()),
+                    _ => {}
+                }
+                Ok(true)
+            },
+        )?;
         Ok(found)
     }
 
@@ -572,6 +560,96 @@ mod tests {
                 .to_string();
             assert!(error.starts_with(message), "{text}: {error}");
         }
+    }
+
+    /// The number of hashes of a table with the column `id`.
+    fn table_len(text: &str, options: CsvOptions) -> Result<usize, String> {
+        let template = KeyTemplate::parse("{id}").unwrap();
+        let mut len = 0;
+        let layout = Layout::Table(&template, options);
+        let whole = read(layout, text.as_bytes(), &mut |_| {
+            len += 1;
+            Ok(true)
+        });
+        whole.map(|_| len).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn a_title_is_skipped() {
+        for title in [
+            "Keys\n",
+            "# exported on Monday\n\n",
+            "\"Dune\" and others\n",
+            "\"Keys, all of them\"\n",
+            "My keys,\n",
+            "Keys,\n,\n",
+            "sep=,\n",
+            "ID\n",
+        ] {
+            let keys = strings(Format::Csv, format!("{title}key,value\na,1\n").as_bytes());
+            assert_eq!(keys.unwrap(), ["a=1"], "{title}");
+            let table = format!("{title}id,name\n1,Ada\n");
+            assert_eq!(table_len(&table, CsvOptions::default()), Ok(1), "{title}");
+        }
+        let text = b"Keys, all of them\ndb,key,value\n0,a,1\n";
+        assert_eq!(strings(Format::Csv, text).unwrap(), ["a=1"]);
+    }
+
+    #[test]
+    fn a_possible_record_above_the_header_needs_a_flag() {
+        for (text, line, header_line) in [
+            ("0,Al\nid,name\n1,Ada\n", 1, 2),
+            ("Title\r\n0,Al\r\n\r\nid,name\r\n1,Ada\r\n", 2, 4),
+            ("0,\n\nid,name\n1,Ada\n", 1, 3),
+            ("0,Al\nname,zip,id\nAda,,1\n", 1, 2),
+            ("0,\"A\nl\"\nid,name\n1,Ada\n", 1, 3),
+            ("0\nid\n1\n", 1, 2),
+            ("New York,\nid,name\nSan Jose,Ada\n", 1, 2),
+            ("Sales, March\nid,name\n1,Ada\n", 1, 2),
+        ] {
+            let error = table_len(text, CsvOptions::default()).unwrap_err();
+            assert!(
+                error.starts_with(&format!("line {line} could be")),
+                "{error}"
+            );
+            assert!(
+                error.contains(&format!("--header-line {header_line} ")),
+                "{error}"
+            );
+            let at = |line| CsvOptions {
+                header_line: std::num::NonZeroU64::new(line),
+                no_quotes: false,
+            };
+            assert_eq!(table_len(text, at(header_line)), Ok(1), "{text}");
+            assert!(
+                table_len(text, at(1))
+                    .unwrap_err()
+                    .contains("does not have")
+            );
+        }
+    }
+
+    #[test]
+    fn records_in_any_order_are_all_read_or_refused() {
+        let lines = [
+            "key,value",
+            "a,1",
+            "b,",
+            "c d,2",
+            "\"e\",\"3\n4\"",
+            "\" \",\" \"",
+            "",
+        ];
+        let mut accepted = 0;
+        for seed in 0..2000u64 {
+            let mut lines = lines;
+            lines.sort_by_key(|line| super::super::verify::hash((seed, line)));
+            if let Ok(keys) = strings(Format::Csv, lines.join("\n").as_bytes()) {
+                assert_eq!(keys.len(), 5, "{lines:?}");
+                accepted += 1;
+            }
+        }
+        assert!((1..2000).contains(&accepted));
     }
 
     #[test]
