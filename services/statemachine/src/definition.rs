@@ -113,8 +113,6 @@ pub(crate) fn parse<T: DeserializeOwned>(text: &str) -> Result<T, Problem> {
 pub(crate) struct Nulls {
     transitions: Vec<NullGuard>,
     #[serde(default, deserialize_with = "is_null")]
-    timeouts: bool,
-    #[serde(default, deserialize_with = "is_null")]
     retention: bool,
 }
 
@@ -132,11 +130,9 @@ impl Nulls {
     pub(crate) fn paths(&self) -> impl Iterator<Item = String> {
         let transitions = self.transitions.iter().enumerate();
         let guards = transitions.filter(|(_, transition)| transition.guard);
-        let others = [("timeouts", self.timeouts), ("retention", self.retention)];
-        let others = others.into_iter().filter(|(_, is_null)| *is_null);
         guards
             .map(|(index, _)| format!("transitions[{index}].guard"))
-            .chain(others.map(|(name, _)| name.to_owned()))
+            .chain(self.retention.then(|| "retention".to_owned()))
     }
 }
 

@@ -189,7 +189,6 @@ fn a_null_is_not_taken_for_an_absent_field() {
         ),
         (format!("{start}    guard: ~\n"), 7, "transitions[0].guard"),
         (format!("{start}retention:\n"), 7, "retention"),
-        (format!("{start}timeouts:\n"), 7, "timeouts"),
         (json.to_owned(), 2, "transitions[0].guard"),
     ] {
         let found = problems(&text);
