@@ -239,9 +239,7 @@ impl Applier {
     /// comparable.
     pub(super) fn note_omission(&mut self) {
         if self.skipped.since_full_sync() == 0 {
-            tracing::warn!(
-                "the primary has data that replicas do not get, such as jobs or locks"
-            );
+            tracing::warn!("the primary has data that replicas do not get, such as jobs or locks");
             self.skipped.count();
         }
     }

@@ -292,11 +292,16 @@ impl Link {
     /// Waits until the queued commands are applied, then sends `REPLCONF ACK`.
     fn acknowledge(&self, config: &Config, stream: &mut Stream) -> Result<(), UpstreamError> {
         stream.applier.drain()?;
-        // A restart must not forget that some acknowledged write is missing.
-        if !self.has_saved_skip.get() && self.server.control().skipped().since_full_sync() > 0 {
-            self.save_state(config, false)?;
-        }
+        self.save_first_skip(config)?;
         stream.send_ack()
+    }
+
+    /// A restart must not forget that some of the primary's writes are missing.
+    fn save_first_skip(&self, config: &Config) -> Result<(), UpstreamError> {
+        if self.has_saved_skip.get() || self.server.control().skipped().since_full_sync() == 0 {
+            return Ok(());
+        }
+        self.save_state(config, false)
     }
 
     fn applier(&self, config: &Config) -> Result<Option<Applier>, UpstreamError> {
@@ -575,6 +580,7 @@ impl Link {
             match next {
                 Next::Command => {
                     stream.take()?;
+                    self.save_first_skip(config)?;
                     if std::mem::take(&mut stream.is_ack_requested) {
                         self.acknowledge(config, stream)?;
                     }
