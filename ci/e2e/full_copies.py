@@ -133,7 +133,7 @@ def crash_keeps_a_prefix() -> None:
     keys = [f"counter:{n}" for n in range(6)]
     with temporary_directory() as root:
         for crashes in range(1, 5):
-            with resp_server("--dir", root, "--durability", "periodic") as server, server.client() as client:
+            with resp_server("--dir", root, "--durability", "periodic:1000") as server, server.client() as client:
                 wait_loaded(server)
                 counts = [int(count or 0) for count in client.call("MGET", *keys)]
                 assert counts == sorted(counts, reverse=True) and counts[0] - counts[-1] <= 1, counts
@@ -146,12 +146,12 @@ def crash_keeps_a_prefix() -> None:
 
 ROUTES: list[tuple[Route, str]] = [
     (backup, "batch"),
-    (backup, "periodic"),
+    (backup, "periodic:1000"),
     (backup, "none"),
     (backup, "batch 1=none"),
     (snapshot, "none"),
     (snapshot, "batch 1=none"),
-    (crash, "periodic"),
+    (crash, "periodic:1000"),
     (sync, "none"),
 ]
 

@@ -52,14 +52,15 @@ def damaged_only_copy(root: Path) -> None:
             client.call("MSET", "key", "newest", "other", 1)
             assert server.stop() == 0
         newest = max((original / "snap").iterdir()).relative_to(original)
-        for name, is_lost in itertools.product(("c0.snap", "manifest"), (False, True)):
+        for name, is_lost in itertools.product(("c0000.snap", "manifest"), (False, True)):
             data = root / "data"
             shutil.rmtree(data, ignore_errors=True)
             shutil.copytree(original, data)
             (data / "corewheel.timeline").unlink()
             file = data / newest / name
             damaged = bytearray(file.read_bytes())
-            damaged[20] ^= 1
+            # The header before this has a second copy.
+            damaged[4096 + 70] ^= 1
             file.write_bytes(damaged)
             if is_lost:
                 file.unlink()
@@ -70,7 +71,7 @@ def damaged_only_copy(root: Path) -> None:
 
 
 def nothing_returns(root: Path) -> None:
-    """Once a snapshot has unlogged data, each shutdown saves. Without one, a cache starts empty."""
+    """Once a snapshot has unlogged data, each shutdown saves. Without one, a cache beside logged data starts empty."""
     for number, (durability, command) in enumerate(itertools.product(("none", "batch 1=none"), ("SAVE", "PING"))):
         flags = ("--dir", root / str(number), "--durability", durability)
         with serve(*flags) as (server, client):
@@ -79,7 +80,8 @@ def nothing_returns(root: Path) -> None:
             assert server.stop() == 0
         with serve(*flags) as (server, client):
             client.call("SELECT", 1)
-            assert client.call("MGET", "session", "price") == [None, b"new" if command == "SAVE" else None]
+            is_stored = durability == "none" or command == "SAVE"
+            assert client.call("MGET", "session", "price") == [None, b"new" if is_stored else None]
             client.call("DEL", "price")
             assert server.stop() == 0
         with serve(*flags) as (_, client):
@@ -128,7 +130,7 @@ def no_backup_builds_on_damage(root: Path) -> None:
             run_tool("backup", "prune", "--from", store, "--keep", 1)
             run_tool("backup", "verify", "--from", store, "--backup", latest)
             assert not list(store.rglob("*.damaged"))
-            [stored] = store.rglob("c0.snap.zst")
+            [stored] = store.rglob("c0000.snap.zst")
             sound = stored.read_bytes()
             stored.write_bytes(sound[:-1] + (bytes([sound[-1] ^ 1]) if harm == "flip" else b""))
             if harm == "flip":
@@ -138,13 +140,13 @@ def no_backup_builds_on_damage(root: Path) -> None:
                 stored.unlink()
         latest = run_tool("backup", "create", "--dir", data, "--to", store).splitlines()[0]
         run_tool("backup", "verify", "--from", store, "--backup", latest)
-        next(data.glob("snap/*/c0.snap")).unlink()
+        next(data.glob("snap/*/c0000.snap")).unlink()
         assert "is damaged" in run_tool("backup", "create", "--dir", data, "--to", store, status=1)
 
 
 def an_unreplayed_backup_is_not_verified(root: Path) -> None:
     key, data, store = root / "key", root / "data", root / "store"
-    key.write_text("ab" * 32)
+    key.write_text("1 " + "ab" * 32)
     key.chmod(0o600)
     with serve("--dir", data, "--encryption-key-file", key) as (_, client):
         client.call("SET", "key", "value")
