@@ -438,6 +438,9 @@ fn serve(
     let settings = server.settings.clone();
     let ended = server.join();
     shared.audit.end();
+    if let Some(dir) = &settings.dir {
+        timeline::create_if_missing(&shared, dir);
+    }
     if let Some(archiver) = archiver {
         archiver.end(ended.is_ok());
     }

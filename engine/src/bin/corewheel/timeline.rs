@@ -3,7 +3,7 @@
 use engine::shared_state::SharedState;
 use persistence::timeline::{FILE_NAME, Timeline};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::time::Duration;
 use std::{io, thread};
 
@@ -24,9 +24,7 @@ fn run(shared: &SharedState, dir: &Path) {
     while !shared.loading.is_over() && !shared.is_stopping() {
         thread::sleep(POLL_INTERVAL);
     }
-    if !shared.is_stopping() && !dir.join(FILE_NAME).exists() {
-        warn_of_failure(Timeline::default().save(dir));
-    }
+    create_if_missing(shared, dir);
     while shared.replica_set.is_member() {
         let forked_ms = shared.wait_for_inherited_fork();
         // A forced recovery writes the file once the server has stopped.
@@ -35,6 +33,20 @@ fn run(shared: &SharedState, dir: &Path) {
         }
         warn_of_failure(save_fork_time(dir, forked_ms));
     }
+}
+
+/// Call this after the workers have stopped too, because a short run may end before the thread has
+/// woken up. A copy of a directory without the file would pass for the original.
+pub(crate) fn create_if_missing(shared: &SharedState, dir: &Path) {
+    static CREATED: Once = Once::new();
+    if !shared.loading.is_over() {
+        return;
+    }
+    CREATED.call_once(|| {
+        if !dir.join(FILE_NAME).exists() {
+            warn_of_failure(Timeline::default().save(dir));
+        }
+    });
 }
 
 fn save_fork_time(dir: &Path, forked_ms: u64) -> io::Result<()> {
