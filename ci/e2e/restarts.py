@@ -56,6 +56,7 @@ def damaged_only_copy(root: Path) -> None:
             data = root / "data"
             shutil.rmtree(data, ignore_errors=True)
             shutil.copytree(original, data)
+            # A copy's first start would replace this file.
             (data / "corewheel.timeline").unlink()
             file = data / newest / name
             damaged = bytearray(file.read_bytes())
@@ -66,7 +67,7 @@ def damaged_only_copy(root: Path) -> None:
                 file.unlink()
             before = contents(data)
             assert str(newest) in run_tool(*START, "--dir", data, "--durability", durability, status=1, timeout_s=60)
-            assert "the server can start" not in run_tool("check", data, status=1)
+            assert "server can start" not in run_tool("check", data, status=3)
             assert contents(data) == before
 
 
