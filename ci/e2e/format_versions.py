@@ -80,6 +80,13 @@ def namespace_policies_open(root: Path) -> None:
             assert policy.encode() in client.call("NAMESPACE", "INFO", name)
 
 
+def cuts_open(root: Path) -> None:
+    unpack("formats/v7-cuts.tar.xz", root)
+    for cores in (3, 1):
+        with durable_server(root / "plain", cores) as server:
+            run_script(server, "; ".join(f"INCRBY counter:{n} 0 => 30" for n in range(6)) + "; SELECT 1; EXISTS cached => 1")
+
+
 def namespace_policies_wait_for_level_7(root: Path) -> None:
     unpack("released/d71d656/services.tar.xz", root)
     with durable_server(root / "member", 2, *member_flags()) as server, server.client(timeout=60) as client:
@@ -132,6 +139,7 @@ if __name__ == "__main__":
         plugins_and_imports_open,
         incremental_snapshots_open,
         namespace_policies_open,
+        cuts_open,
         namespace_policies_wait_for_level_7,
         version_1_is_upgraded,
         a_later_version_is_refused,
