@@ -58,6 +58,8 @@ impl<K: Kernel> Core<K> {
 
     fn run_psync_actions(&mut self, actions: Vec<Action>) {
         for action in actions {
+            // A quiet iteration polls replication too, and an action may give others work.
+            self.timers.end_quiet();
             match action {
                 Action::Close(conn) => self.close(conn),
                 Action::Cut(plan) => self.send_cut(&Cut::FullSync(plan)),
