@@ -4,7 +4,7 @@ use super::platform::peer_address;
 use super::process::Pause;
 use super::{DELAY_NS_MAX, HOUR_MS, MS, World};
 use crate::{Client, MAIN};
-use netio::sim::{DiskOptions, SimDisk};
+use netio::sim::DiskOptions;
 use replication::{AdminRequest, Role};
 use std::collections::BTreeSet;
 
@@ -209,7 +209,7 @@ impl World {
     fn wipe(&mut self, node: usize) {
         self.crash(node, true);
         self.note(format!("node {node} gets an empty disk"));
-        self.nodes[node].disk = SimDisk::new(self.rng.bits(), DiskOptions::default());
+        self.nodes[node].disk = self.empty_disk();
         self.report.replaced_nodes += 1;
     }
 

@@ -103,6 +103,7 @@ impl Node {
 }
 
 struct World {
+    seed: u64,
     rng: Rng,
     network: Rc<Network>,
     settings: Settings,
@@ -218,6 +219,11 @@ fn enable_logs() {
 }
 
 impl World {
+    /// All disks have one alignment, because a received snapshot is written without padding.
+    fn empty_disk(&mut self) -> SimDisk {
+        SimDisk::new(self.rng.bits(), DiskOptions::default()).with_alignment(self.seed)
+    }
+
     fn new(seed: u64, bug: Option<InjectedBug>, report: Report) -> World {
         enable_logs();
         let mut rng = Rng::new(seed);
@@ -273,13 +279,14 @@ impl World {
                 injected_bug: bug,
                 ..node_config(node, founders, total, &mut rng)
             },
-            disk: SimDisk::new(rng.bits(), DiskOptions::default()).with_alignment(node as u64),
+            disk: SimDisk::new(rng.bits(), DiskOptions::default()).with_alignment(seed),
             process: None,
             start_ns: rng.below(if node < founders { 20 } else { 1500 } * MS),
             sessions: [Mix::Reads, Mix::Everything, Mix::Everything].map(Session::new),
             may_fail: false,
         });
         World {
+            seed,
             nodes: nodes.collect(),
             network: Rc::new(Network::new(rng.fork(), DELAY_NS_MAX)),
             preempt_one_in: [0, 0, 8, 64][rng.below(4) as usize],

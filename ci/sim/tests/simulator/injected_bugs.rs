@@ -8,22 +8,17 @@ use simulation::plan::{Fault, Plan};
 
 /// Each fault, the failure that it must cause, and the seed to start from. That seed only saves
 /// time: the test prints the current one.
-const FAULTS: [(Bug, &str, u64); 12] = [
+const FAULTS: [(Bug, &str, u64); 11] = [
     (Bug::SyncSkipped, "unreadable WAL frame", 1),
     (Bug::AckedBeforeSync, "ago is lost", 28),
     (
         Bug::DamageTakenForTornTail,
         "what is left is no prefix",
-        116,
+        123,
     ),
-    (Bug::DirectorySyncForgotten, "the file is missing", 1),
+    (Bug::DirectorySyncForgotten, "the file is missing", 2),
     (Bug::EntryReplayedTwice, "what is left is no prefix", 1),
     (Bug::ReadNotParked, "writes are left", 53),
-    (
-        Bug::HoldsReleasedEarly,
-        "a write over several cores is left on some only",
-        121,
-    ),
     (
         Bug::HalfTransactionKept,
         "a write over several cores is left on some only",

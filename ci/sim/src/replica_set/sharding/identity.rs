@@ -3,7 +3,6 @@
 
 use super::{Cluster, MS, Mix, Report, run_cluster};
 use crate::replica_set::platform::peer_address;
-use netio::sim::{DiskOptions, SimDisk};
 use replication::PeerSource;
 use shards::{PartitionId, Slot};
 
@@ -206,8 +205,7 @@ impl Cluster {
         self.start_groups(&[size, 1])?;
         let wiped = self.lose(0);
         for &node in &wiped {
-            self.world.nodes[node].disk =
-                SimDisk::new(self.world.rng.bits(), DiskOptions::default());
+            self.world.nodes[node].disk = self.world.empty_disk();
         }
         self.power_on(&wiped);
         if !is_watched {

@@ -25,7 +25,6 @@ use super::{MS, Node, RECOVERY_NS_MAX, Report, STEP_NS, World, node_config};
 use config::gateway_socket::GatewaySocket;
 use engine::groups::update_map;
 use engine::moves::Step;
-use netio::sim::{DiskOptions, SimDisk};
 use persistence::records::cluster_map::{ClusterMap, GroupState, Planned};
 use replication::{AdminReply, GroupId, PeerSource, Role};
 use shards::{PartitionId, Slot};
@@ -184,7 +183,7 @@ impl Cluster {
             config.node.priority = 1;
         }
         config.node.client_address = format!("node{node}:6379");
-        let disk = SimDisk::new(world.rng.bits(), DiskOptions::default());
+        let disk = world.empty_disk();
         let sessions = [mix; 3].map(Session::new);
         world.nodes.push(Node {
             config,

@@ -262,7 +262,7 @@ fn truncated_segment(seed: u64, durability: &str) {
     run.world.restart(1 + seed as u16 % 2);
     if let Some(why) = failure_of(|| run.world.recover()) {
         return assert!(
-            durability == "none" && why.contains("the WAL lacks"),
+            durability == "none" && why.contains("the WAL may lack"),
             "{why}"
         );
     }
