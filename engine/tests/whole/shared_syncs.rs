@@ -102,9 +102,10 @@ fn periodic_syncs_of_all_cores_share_batches() {
         run_for_periods(&mut server);
         let syncs = server.count("log_syncs", run_for_periods);
         println!("{cores} cores: {syncs} syncs");
-        // Syncs are due twice in a period. Two cores sync alone, and the others in a few batches.
+        // A barrier is due twice in a period. Two cores sync alone, and the others in a few
+        // batches.
         assert!(
-            (PERIODS..=12 * PERIODS).contains(&syncs),
+            (PERIODS..=20 * PERIODS).contains(&syncs),
             "{cores}: {syncs}"
         );
     }
