@@ -1,8 +1,8 @@
 //! `--pipe -c`: sends each command to the primary that has its keys.
 //!
-//! A batch goes to one primary, and the commands that it redirects go on in their order. All commands
-//! of a key take the same path, so they keep their order, and the client needs no table of key
-//! positions.
+//! A batch goes to one primary, and the commands that it redirects go on in their order. All
+//! commands of a key take the same path, so they keep their order, and the client needs no table of
+//! key positions.
 
 use super::fan_out::{combine, is_one_of, is_per_key, needs_all_primaries};
 use super::session::{REDIRECTIONS_MAX, Session};

@@ -82,7 +82,8 @@ impl Scan<'_> {
         Ok(())
     }
 
-    /// Visits the keys of each `SCAN` reply, with their server. A key may be visited more than once.
+    /// Visits the keys of each `SCAN` reply, with their server. A key may be visited more than
+    /// once.
     pub(super) fn for_each_page(
         &self,
         links: &mut [Link],

@@ -155,7 +155,8 @@ impl Header {
                     true
                 }
                 [_] => false,
-                // Prose has a space after each comma. Without one, a short line is a damaged record.
+                // Prose has a space after each comma. Without one, a short line is a damaged
+                // record.
                 _ => {
                     cells.len() < self.record_len_min()
                         && cells.iter().skip(1).all(|cell| cell.starts_with(b" "))

@@ -604,7 +604,8 @@ impl Pipeline {
             Purpose::Prefix | Purpose::Required => {}
             Purpose::Key | Purpose::KeyAgain => {
                 if text == RdbError::Format.text() {
-                    // An earlier release, or an unknown product, cannot read the payload of an item.
+                    // An earlier release, or an unknown product, cannot read the payload of an
+                    // item.
                     with_args(raw, |args| match ItemAttributes::of_payload(args.get(3)) {
                         Some(attributes) => Err(item_refusal(request.db, args.get(1), attributes)),
                         None => Ok(()),

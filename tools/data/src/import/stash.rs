@@ -1,8 +1,9 @@
-//! Keeps the expiring keys of an interrupted replay in a file, so that they can expire in the target.
+//! Keeps the expiring keys of an interrupted replay in a file, so that they can expire in the
+//! target.
 //!
 //! The rest of an AOF may renew a key that is overdue at the point of the interruption. The import
-//! therefore saves each key with a [suspended time](super::expiry) before it restores the times, and
-//! a resumed import puts those keys back first.
+//! therefore saves each key with a [suspended time](super::expiry) before it restores the times,
+//! and a resumed import puts those keys back first.
 //!
 //! The position names the stash only after it is synced, and until the target has all of its keys
 //! again. No command is replayed in between, so a crash at any point can repeat the step.

@@ -187,7 +187,11 @@ impl Examined<'_> {
             .chain(streams)
             .collect();
         let fatal_faults = self.fatal_faults();
-        faults.retain(|fault| fatal_faults.iter().all(|fatal| (&fatal.file, fatal.at) != (&fault.file, fault.at)));
+        faults.retain(|fault| {
+            fatal_faults
+                .iter()
+                .all(|fatal| (&fatal.file, fatal.at) != (&fault.file, fault.at))
+        });
         faults
     }
 

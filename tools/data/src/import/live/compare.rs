@@ -37,7 +37,8 @@ impl Live<'_> {
         if !self.catch_up()? {
             return Ok(false);
         }
-        // A scan may miss the keys that are written meanwhile, so only a quiet source's count holds.
+        // A scan may miss the keys that are written meanwhile, so only a quiet source's count
+        // holds.
         if persistent == persistent_before && self.changes.write_count == writes_before {
             let ledger = &mut self.import.verification.ledger;
             ledger.leave_out(persistent.saturating_sub(scanned), UNLISTED);
