@@ -66,6 +66,24 @@ def case_ambiguous_table(ours: Server) -> None:
         assert ask(ours, "HGET", "book:1", "title") == title and ask(ours, "DBSIZE") == 1
 
 
+def case_concatenated_tables(ours: Server) -> None:
+    path = Path(ours.folder.name, "both.csv")
+    path.write_text("\ufeffkey,value\nk1,v\n\ufeffkey,value\nk2,v\n")
+    assert "line 3: a byte-order mark" in run_tool("import", path, "--to", url(ours), status=1)
+    ask(ours, "FLUSHALL")
+
+
+def case_data_beside_keys(ours: Server) -> None:
+    with resp_server() as source:
+        ask(source, "SET", "key", 1)
+        ask(source, "JOB.ADD", "mail", "invoice")
+        assert "job queues" in run_tool("import", url(source), "--check", status=3)
+        for flags, status in (([], 3), (["--scan"], 3), (["--match", "key"], 0)):
+            ask(ours, "FLUSHALL")
+            report = run_tool("import", url(source), "--to", url(ours), *flags, status=status)
+            assert ("not copied: job queues" in report) == (status == 3), report
+
+
 def case_check_of_default_servers(ours: Server) -> None:
     for binary in PEERS:
         with Server(binary, extra=["--repl-diskless-sync-delay", "0"]) as source:
@@ -91,6 +109,7 @@ def case_check_finds_problems(_: Server) -> None:
 
 
 if __name__ == "__main__":
-    cases = [case_compressed_files, case_table, case_ambiguous_table, case_check_of_default_servers, case_check_finds_problems]
+    cases = [case_compressed_files, case_table, case_ambiguous_table, case_concatenated_tables, case_data_beside_keys]
+    cases += [case_check_of_default_servers, case_check_finds_problems]
     with resp_server() as corewheel:
         run_functions(with_arguments(cases, corewheel))

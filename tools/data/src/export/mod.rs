@@ -7,7 +7,7 @@ mod draft;
 mod file;
 pub(crate) mod formats;
 mod lua;
-mod omitted;
+pub(crate) mod omitted;
 mod scan;
 mod snapshot;
 mod target;

@@ -60,6 +60,14 @@ fn unlisted(kind: &str) -> String {
     format!("{kind}, if there are any (this user cannot list them)")
 }
 
+/// The kinds of data of a Corewheel source that no copy of its keys carries.
+pub(crate) fn beside_keys(source: &mut Deployment) -> Result<BTreeSet<String>, ToolError> {
+    if !source.is_corewheel() {
+        return Ok(BTreeSet::new());
+    }
+    find(source, Format::Rdb)
+}
+
 fn find_in_group(peer: &mut Peer, format: Format) -> Result<Vec<String>, ToolError> {
     let mut databases = BTreeMap::<(&str, bool), Vec<String>>::new();
     for db in (0..=u16::MAX).map(|db| db.to_string()) {

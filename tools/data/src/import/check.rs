@@ -5,6 +5,7 @@ use super::reference::Reference;
 use super::report::columns;
 use super::verify::{KeyState, UNLISTED};
 use crate::deployment::Deployment;
+use crate::export::omitted;
 use crate::key_filter::KeyFilter;
 use crate::key_reader::{Found, KeyReader, read_libraries};
 use crate::outcome::Ledger;
@@ -67,6 +68,11 @@ pub(super) fn run(mut source: Deployment, filter: &KeyFilter) -> Result<Outcome,
     check.access(&mut source)?;
     if let Err(error) = read_libraries(&mut source) {
         check.add("function libraries".into(), error.to_string());
+    }
+    if !filter.selects() {
+        for kind in omitted::beside_keys(&mut source)? {
+            check.add(kind, "not copied; use a backup".into());
+        }
     }
     let sample = Sample::take(&mut source, filter)?;
     for (kind, (count, example)) in &sample.unsupported {

@@ -231,6 +231,11 @@ fn read_rows(
         if row.cells == names {
             return Err(failed("the header row is repeated".into()));
         }
+        if row.cells[0].starts_with("\u{feff}".as_bytes()) {
+            return Err(failed(
+                "a byte-order mark begins another file here; import the files one by one".into(),
+            ));
+        }
         if !visit(&names, &row.cells).map_err(failed)? {
             return Ok(false);
         }

@@ -13,6 +13,7 @@ use super::checkpoint::{Position, PositionFile};
 use super::pipeline::{Purpose, key_label};
 use super::{Import, ImportOptions};
 use crate::deployment::{Deployment, Scan};
+use crate::export::omitted;
 use crate::key_reader::{self, Found, KeyReader};
 use crate::server::field;
 use crate::{Outcome, Stop, ToolError, search_indexes};
@@ -68,6 +69,12 @@ pub(super) fn run(
             "the target is not empty and replicated commands may overwrite its keys; empty it or \
              pass --existing replace",
         ));
+    }
+    if !options.filter.selects() {
+        let kinds = omitted::beside_keys(&mut source)?.into_iter();
+        import
+            .gaps
+            .extend(kinds.map(|kind| format!("not copied: {kind}")));
     }
     import.pipeline.report_doubts();
     // An import that scanned has no stream to continue.
