@@ -200,18 +200,20 @@ impl Catalog {
     /// Reads and validates the catalog in the object `name`.
     pub(crate) fn read(store: &Store, name: &str) -> Result<Catalog, ToolError> {
         let place = store.place(name);
-        let mut text = String::new();
+        let mut bytes = Vec::new();
         store
             .read(name)?
-            .read_to_string(&mut text)
+            .read_to_end(&mut bytes)
             .map_err(ToolError::step(format!("cannot read {}", place)))?;
-        match Catalog::of_text(&text) {
+        match Catalog::of_text(&String::from_utf8_lossy(&bytes)) {
             Ok(catalog) if catalog.object() == name => Ok(catalog),
             Ok(_) => Err(ToolError::new(format!(
                 "{} is the catalog of another backup",
                 place
             ))),
-            Err(why) => Err(ToolError::new(format!("{} is damaged: {why}", place))),
+            Err(why) => Err(ToolError::new(format!(
+                "{place} is damaged: {why}; to use the other backups, move that file out of the store"
+            ))),
         }
     }
 }
