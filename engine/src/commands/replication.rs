@@ -272,8 +272,8 @@ fn request_sync<K: Kernel>(
     ctx.request_sync(sync_request);
 }
 
-/// `REPLICAOF (host port | NO ONE [FORCE])`, `SLAVEOF`: makes this server a replica or a primary. See
-/// [`crate::psync::replica`].
+/// `REPLICAOF (host port | NO ONE [FORCE])`, `SLAVEOF`: makes this server a replica or a primary.
+/// See [`crate::psync::replica`].
 pub(super) fn replicaof<K: Kernel>(
     ctx: &mut CommandContext<'_, K>,
     request: &Request,

@@ -60,7 +60,8 @@ pub(crate) struct Work {
     #[arg(long, value_name = "FILE", conflicts_with_all = NOT_WITH_TRACE, help_heading = WORK)]
     pub(crate) trace: Option<PathBuf>,
     /// The columns of the trace, such as time,key or time,key,size [default: key,size]
-    #[arg(long, value_name = "NAMES", value_parser = Columns::parse, requires = "trace", help_heading = WORK)]
+    #[arg(long, value_name = "NAMES", value_parser = Columns::parse)]
+    #[arg(requires = "trace", help_heading = WORK)]
     pub(crate) trace_columns: Option<Columns>,
     /// Send the commands that MONITOR printed, starting over at the end of the file
     #[arg(long, value_name = "FILE", conflicts_with_all = NOT_WITH_MONITOR, help_heading = WORK)]

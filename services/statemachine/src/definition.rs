@@ -108,7 +108,7 @@ pub(crate) fn parse<T: DeserializeOwned>(text: &str) -> Result<T, Problem> {
     }
 }
 
-/// The optional fields that are null. [`Definition`] cannot tell them from absent ones.
+/// The optional fields that are null. [`Definition`] treats them like absent ones.
 #[derive(Deserialize)]
 pub(crate) struct Nulls {
     transitions: Vec<NullGuard>,

@@ -204,9 +204,9 @@ impl Scan {
         self.known = self.known.max(lsn);
     }
 
-    /// Consumes consecutive pieces of any length, starting at [`SEGMENT_HEADER_BYTES`]. Passes each completed
-    /// frame that continues the LSN sequence to `take`, with its stored payload. Buffers at most
-    /// one frame or, after invalid data, at worst the rest of the segment.
+    /// Consumes consecutive pieces of any length, starting at [`SEGMENT_HEADER_BYTES`]. Passes each
+    /// completed frame that continues the LSN sequence to `take`, with its stored payload. Buffers
+    /// at most one frame or, after invalid data, at worst the rest of the segment.
     ///
     /// # Errors
     /// If a frame has a valid checksum but this version cannot read it.

@@ -102,7 +102,7 @@ impl Ledger {
         self.is_comparison_waived = true;
     }
 
-    /// Notes that only one item in `one_in` was announced, so the summary must not say "verified".
+    /// Notes that only one item in `one_in` was announced, so the summary cannot be "verified".
     pub(crate) fn limit_to_sample(&mut self, one_in: u64) {
         self.sample_one_in = Some(one_in);
     }

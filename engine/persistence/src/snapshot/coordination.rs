@@ -67,7 +67,7 @@ struct InProgress {
     compacted: u16,
     /// The Raft log refers to the snapshot.
     is_recorded: bool,
-    /// A command has cancelled it, which says nothing about the disk.
+    /// A command has cancelled it, which is no failure of the disk.
     is_withdrawn: bool,
 }
 
@@ -139,7 +139,7 @@ impl Snapshots {
         self.request(rewrites, !rewrites)
     }
 
-    /// Like [`Snapshots::want`], for a snapshot that nobody has asked for.
+    /// Like [`Snapshots::want`], for a snapshot that no client has asked for.
     pub(super) fn want_automatic(&self) {
         self.request(false, false);
     }
@@ -359,7 +359,7 @@ impl Snapshots {
     }
 
     /// Starts the requested snapshot, if any, and returns its ID. It is announced once its
-    /// directory exists. `policy` tells what the disk has a log of.
+    /// directory exists. `policy` is that of the log on the disk.
     pub(crate) fn begin(
         &self,
         now_ms: u64,

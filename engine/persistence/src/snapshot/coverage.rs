@@ -1,5 +1,5 @@
 //! Whether a damaged snapshot can be replaced by an older one and the WAL. An empty file in its
-//! folder tells that, because the damage may be in any other.
+//! folder shows that, because the damage may be in any other.
 
 /// What a standalone server's snapshot holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

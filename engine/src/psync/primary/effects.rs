@@ -175,7 +175,7 @@ impl Effects {
         self.note_stores(shard);
     }
 
-    /// Tells the replicas, once, that they lack some of this server's data.
+    /// Notifies the replicas, once, that they lack some of this server's data.
     pub(super) fn note_omission(&mut self) {
         if self.on && !self.has_omitted {
             self.has_omitted = true;

@@ -82,7 +82,7 @@ struct Link {
     sync_delay: Duration,
     /// The target of a failover may have taken over, so this server must not resume writes.
     is_handover_unanswered: bool,
-    /// The state file says that the dataset lacks some of the primary's.
+    /// The state file records that the dataset lacks some of the primary's.
     has_saved_skip: Cell<bool>,
 }
 

@@ -445,7 +445,8 @@ proptest! {
                 apply(&mut shard, Db(db), &change, salt, &mut now);
                 continue;
             };
-            early.extend(shard.take_cut_items(FullSync, current, 100).into_iter().flat_map(|(_, items)| items));
+            let taken = shard.take_cut_items(FullSync, current, 100);
+            early.extend(taken.into_iter().flat_map(|(_, items)| items));
             match shard.step_cut(FullSync, current, records, bytes, &mut scanned) {
                 Step::More => {}
                 Step::Done { .. } => _ = left.pop_front(),

@@ -67,7 +67,8 @@ impl<'a> Router<'a> {
                 self.flush(on_reply)?;
                 if self.transaction.is_some() || !needs_every_link {
                     return Err(ToolError::Usage(format!(
-                        "--pipe -c does not support this {}, because a transaction runs on one primary",
+                        "--pipe -c does not support this {}, because a transaction runs on one \
+                         primary",
                         name.escape_ascii()
                     )));
                 }

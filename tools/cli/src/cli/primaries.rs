@@ -87,7 +87,7 @@ fn read_layout(link: &mut Link) -> Result<Layout, ToolError> {
     let failed = |why: &str| ToolError::Refused(format!("cannot find the primaries: {why}"));
     let reply = link.call(&["CLUSTER", "SLOTS"])?;
     if let Value::Error(text) = &reply {
-        // A single server has no such command, or says that it is no cluster.
+        // A single server has no such command, or replies that it is no cluster.
         let is_single = Code::of(text) == Code::Generic && !has_only_some_keys(link)?;
         return match is_single {
             true => Ok(Layout::new()),

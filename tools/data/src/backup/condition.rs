@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 /// The suffix of a marker.
 pub(super) const DAMAGED: &str = ".damaged";
 
-/// What a listing tells about a store's objects.
+/// What a listing shows about a store's objects.
 pub(super) struct Condition {
     bytes: BTreeMap<String, u64>,
 }

@@ -28,7 +28,7 @@ pub(super) fn ensure(directory: &DataDir) -> Result<(), ToolError> {
     create_private(&request).map_err(ToolError::step(cannot_create))?;
     give_to_directory_owner(&request);
     let answered = await_answer(directory);
-    // Otherwise a later start would save for nobody.
+    // Otherwise a later start would save without need.
     let _ = fs::remove_file(&request);
     answered?;
 

@@ -49,7 +49,8 @@ pub(super) fn read(source: &mut Deployment, export: &mut Export) -> Result<bool,
     // If the count has changed, concurrent writes explain a difference.
     if listed_keys < persistent_keys && source.persistent_key_count()? == persistent_keys {
         export.gap(format!(
-            "the source has {persistent_keys} keys without a TTL, but SCAN listed only {listed_keys}"
+            "the source has {persistent_keys} keys without a TTL, but SCAN listed only \
+             {listed_keys}"
         ))?;
     }
     Ok(true)

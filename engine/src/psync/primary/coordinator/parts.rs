@@ -9,7 +9,7 @@ use crate::psync::primary::effects::{Chunk, Piece, put_array};
 use base::request::TxnId;
 use base::slot_map::CoreId;
 use shards::command::find;
-use shards::command::properties::{Attribute, Form};
+use shards::command::properties::{Action, Attribute, Form, Properties};
 use shards::{Db, number};
 use wire::{Args, Limits, Parsed};
 
@@ -148,9 +148,10 @@ fn split(chunk: &Chunk) -> (Chunk, Option<Chunk>) {
             unreachable!("a chunk has whole commands")
         };
         let args = Args::new(left, &spans);
-        match args.get(0) {
-            b"MULTI" | b"EXEC" => {}
-            name if stands_alone(name) => {
+        let properties = find(args.get(0)).map(|(_, command)| command.properties);
+        match properties.map(|properties| properties.action) {
+            Some(Action::Multi | Action::Exec) => {}
+            _ if properties.is_some_and(|properties| stands_alone(&properties)) => {
                 let rest = Chunk {
                     first: body.last,
                     last: chunk.last,
@@ -158,8 +159,8 @@ fn split(chunk: &Chunk) -> (Chunk, Option<Chunk>) {
                 };
                 return (body, Some(rest));
             }
-            name => {
-                if name == b"SELECT" {
+            action => {
+                if action == Some(Action::Select) {
                     body.last = Db(number::parse_u64(args.get(1))
                         .expect("a chunk selects by number")
                         as u16);
@@ -173,10 +174,7 @@ fn split(chunk: &Chunk) -> (Chunk, Option<Chunk>) {
 }
 
 /// Whether an older replica would discard a whole transaction because of this command.
-fn stands_alone(name: &[u8]) -> bool {
-    find(name).is_some_and(|(_, command)| {
-        let properties = command.properties;
-        matches!(properties.form, Form::Fields | Form::Dispensable)
-            || properties.has(Attribute::SetsFieldExpiry)
-    })
+fn stands_alone(properties: &Properties) -> bool {
+    matches!(properties.form, Form::Fields | Form::Dispensable)
+        || properties.has(Attribute::SetsFieldExpiry)
 }
