@@ -109,7 +109,14 @@ def case_check_finds_problems(_: Server) -> None:
 
 
 if __name__ == "__main__":
-    cases = [case_compressed_files, case_table, case_ambiguous_table, case_concatenated_tables, case_data_beside_keys]
-    cases += [case_check_of_default_servers, case_check_finds_problems]
+    cases = [
+        case_compressed_files,
+        case_table,
+        case_ambiguous_table,
+        case_concatenated_tables,
+        case_data_beside_keys,
+        case_check_of_default_servers,
+        case_check_finds_problems,
+    ]
     with resp_server() as corewheel:
         run_functions(with_arguments(cases, corewheel))
