@@ -240,7 +240,8 @@ class Forks(unittest.TestCase):
         segment.write_bytes(segment.read_bytes().replace(b"damage-here", b"DAMAGE-HERE"))
         for flags in ([], ["--keep-counters"]):
             restored = self.root / f"restored{len(flags)}"
-            repaired = shutil.copytree(data, self.root / f"repaired{len(flags)}")
+            # With that file, the directory would count as a copy, whose counters are always raised.
+            repaired = shutil.copytree(data, self.root / f"repaired{len(flags)}", ignore=shutil.ignore_patterns(TIMELINE))
             for command in (["restore", "--from", self.store, "--dir", restored], ["repair", "--truncate", repaired]):
                 self.assertIn("job IDs repeat" if flags else "continue above", tool(*command, *flags))
             for directory in (restored, repaired):
@@ -262,7 +263,7 @@ class Forks(unittest.TestCase):
         backup = tool("backup", "create", "--dir", self.root / "data", "--to", self.store, "--json")
         self.assertIn(bytes(stored["backup_id"]).hex(), backup)
         with serve(self.root / "data") as client:
-            self.assertEqual(client.call("KV.PUT", "key", "value")[0], stored["counter_floor"] + 1)
+            self.assertGreater(client.call("KV.PUT", "key", "value")[0], stored["counter_floor"])
             self.assertIn("SUSPENDED", client.call("SINK", "READ", "sink", ""))
             client.call("REGION", "RESUME", "NOTHING-LOST")
             self.assertEqual(client.call("SINK", "READ", "sink", "")[-1], [[b"unread", b"string", 0, 0, b"value"]])

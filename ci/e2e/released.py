@@ -162,6 +162,8 @@ def check_data(release: Path, scratch: Path) -> None:
 def check_services(archive: Path, scratch: Path) -> None:
     """Compares the replies to commands. ci/sql/released_data.py runs the queries."""
     for name, replies in unpack(archive, scratch).items():
+        # With this file, the unpacked directory would count as a copy, and get higher revisions.
+        (scratch / name / "corewheel.timeline").unlink(missing_ok=True)
         expected = {command: reply for command, reply in replies.items() if not is_query(command)}
         for cores in (2, 3):
             flags = member_flags() if name == "member" else []
