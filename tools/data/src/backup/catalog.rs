@@ -212,7 +212,8 @@ impl Catalog {
                 place
             ))),
             Err(why) => Err(ToolError::new(format!(
-                "{place} is damaged: {why}; to use the other backups, move that file out of the store"
+                "{place} is damaged: {why}; to use the other backups, move that file out of the \
+                 store"
             ))),
         }
     }
