@@ -137,8 +137,8 @@ def a_server_that_is_ahead_gets_a_full_sync() -> None:
         assert (info(new)["sync_full"], info(new)["sync_partial_err"]) == ("2", "1")
 
 
-def a_promotion_during_a_scan_shares_no_history() -> None:
-    """The scan's replica has writes from beyond its offset."""
+def a_promotion_during_a_scan_keeps_the_history() -> None:
+    """A full sync is of one offset, so equal offsets mean equal data meanwhile too."""
     with ours() as old, ours() as new, ours() as other, socket.socket() as stalled:
         run(old, "; ".join(f"SETRANGE large:{index} 1000000 x" for index in range(40)))
         for replica in (new, other):
@@ -151,7 +151,7 @@ def a_promotion_during_a_scan_shares_no_history() -> None:
         wait_level(old, new, other)
         run(new, "REPLICAOF NO ONE")
         follow(other, new)
-        assert info(new)["sync_full"] == "1"
+        assert (info(new)["sync_full"], info(new)["sync_partial_ok"]) == ("0", "1")
 
 
 @contextlib.contextmanager
@@ -275,7 +275,7 @@ if __name__ == "__main__":
         messages_follow_the_writes_before_them,
         promotions_need_no_full_sync,
         a_server_that_is_ahead_gets_a_full_sync,
-        a_promotion_during_a_scan_shares_no_history,
+        a_promotion_during_a_scan_keeps_the_history,
         failover_loses_no_write,
         a_failover_that_cannot_finish_resumes_writes,
         keys_keep_their_indexes_and_namespaces,
