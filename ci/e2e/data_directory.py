@@ -101,7 +101,7 @@ def foreign_files(root: Path) -> None:
     for volume in volumes:
         (volume / "lost+found").mkdir(mode=0, parents=True)
     (data / "dump.rdb").write_bytes(b"REDIS0009\xff" + bytes(8))
-    with serve(data) as (server, _):
+    with serve(data, "--set", "load-redis-data=no") as (server, _):
         assert f"corewheel import {data}/dump.rdb" in server.log(), server.log()
     run_tool("backup", "create", "--dir", data, "--to", store)
     run_tool("restore", "--from", store, "--dir", restored)

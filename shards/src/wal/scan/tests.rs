@@ -528,7 +528,7 @@ fn missing_segment_and_newer_frame_are_errors() {
 
     let mut file = before.files[0].clone();
     let place = SEGMENT_HEADER_BYTES;
-    file[place + 52] |= 0x80;
+    file[place + 53] |= 0x01;
     let crc = crc32c::crc32c_append(seed, &file[place + 8..place + 164]).to_le_bytes();
     file[place + 4..place + 8].copy_from_slice(&crc);
     let mut scan = Scan::begin(&first, seed, Lsn(1));
