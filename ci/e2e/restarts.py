@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+from e2e.data_directory import contents
 from judge import resp
 from judge.commands import wait_loaded
 from judge.polling import wait_for
@@ -25,10 +26,6 @@ def serve(*flags: str | Path) -> Iterator[tuple[Server, resp.Client]]:
         wait_loaded(server)
         with server.client() as client:
             yield server, client
-
-
-def contents(directory: Path) -> dict[Path, bytes]:
-    return {path: path.read_bytes() for path in directory.rglob("*") if path.is_file()}
 
 
 def every_sector_size(_: Path) -> None:
