@@ -263,7 +263,9 @@ class Forks(unittest.TestCase):
         backup = tool("backup", "create", "--dir", self.root / "data", "--to", self.store, "--json")
         self.assertIn(bytes(stored["backup_id"]).hex(), backup)
         with serve(self.root / "data") as client:
-            self.assertGreater(client.call("KV.PUT", "key", "value")[0], stored["counter_floor"])
+            raised = json.loads((self.root / "data" / TIMELINE).read_text().splitlines()[0])["timeline"]["counter_floor"]
+            self.assertGreater(raised, stored["counter_floor"])
+            self.assertEqual(client.call("KV.PUT", "key", "value")[0], raised + 1)
             self.assertIn("SUSPENDED", client.call("SINK", "READ", "sink", ""))
             client.call("REGION", "RESUME", "NOTHING-LOST")
             self.assertEqual(client.call("SINK", "READ", "sink", "")[-1], [[b"unread", b"string", 0, 0, b"value"]])
