@@ -240,8 +240,7 @@ class Forks(unittest.TestCase):
         segment.write_bytes(segment.read_bytes().replace(b"damage-here", b"DAMAGE-HERE"))
         for flags in ([], ["--keep-counters"]):
             restored = self.root / f"restored{len(flags)}"
-            # With that file, the directory would count as a copy, whose counters are always raised.
-            repaired = shutil.copytree(data, self.root / f"repaired{len(flags)}", ignore=shutil.ignore_patterns(TIMELINE))
+            repaired = shutil.copytree(data, self.root / f"repaired{len(flags)}")
             for command in (["restore", "--from", self.store, "--dir", restored], ["repair", "--truncate", repaired]):
                 self.assertIn("job IDs repeat" if flags else "continue above", tool(*command, *flags))
             for directory in (restored, repaired):

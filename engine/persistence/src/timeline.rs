@@ -52,18 +52,25 @@ struct FileIdentity {
 impl Timeline {
     /// Reads a directory's timeline, and forks it if the directory is a copy.
     pub fn open(dir: &Path) -> io::Result<Timeline> {
+        Timeline::open_with(dir, Counters::Raise)
+    }
+
+    /// Like [`Timeline::open`], for a tool whose user chooses what happens to a copy's counters.
+    pub fn open_with(dir: &Path, counters: Counters) -> io::Result<Timeline> {
         let (timeline, is_original) = read(dir).map_err(about(dir))?;
         if is_original {
             return Ok(timeline);
         }
+        let numbers = match counters {
+            Counters::Raise => "continue above all that the original has issued",
+            Counters::Keep => "may repeat those of the original",
+        };
         tracing::warn!(
             "{} is a copy, or its {FILE_NAME} is damaged; its backups get a new node ID, and its \
-             revisions, fencing tokens and job IDs continue above all that the original has issued",
+             revisions, fencing tokens and job IDs {numbers}",
             dir.display()
         );
-        let forked = timeline
-            .renamed()
-            .forked(boot::now().wall.0, Counters::Raise);
+        let forked = timeline.renamed().forked(boot::now().wall.0, counters);
         forked.save(dir).map(|()| forked)
     }
 

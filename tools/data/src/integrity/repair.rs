@@ -78,8 +78,8 @@ pub(super) fn repair(
     let node = reject_unrepairable(&inventory, &view, strategy)?;
     // First, because an interrupted repair may already let a server start.
     let dir = inventory.directory.root();
-    let forked =
-        Timeline::open(dir).and_then(|timeline| timeline.forked(now_ms(), counters).save(dir));
+    let forked = Timeline::open_with(dir, counters)
+        .and_then(|timeline| timeline.forked(now_ms(), counters).save(dir));
     forked.map_err(|error| IntegrityError(format!("cannot update {error}")))?;
     let mut report = String::new();
     let done = (|| {
