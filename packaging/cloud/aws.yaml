@@ -27,8 +27,15 @@ Parameters:
     Description: An existing bucket in this region. If empty, the stack creates one.
     AllowedPattern: '^([a-z0-9][a-z0-9.-]{1,61}[a-z0-9])?$'
     ConstraintDescription: must be the name of a bucket, without s3://
+  TlsPemArn:
+    Type: String
+    Default: ""
+    Description: A secret in this region with a certificate chain and its key, as one PEM text. It closes plaintext.
+    AllowedPattern: '^(arn:[a-z-]+:secretsmanager:[a-z0-9-]+:\d{12}:secret:[\w/+=.@-]+)?$'
+    ConstraintDescription: must be the full ARN of a secret in Secrets Manager
 
 Conditions:
+  HasTls: !Not [!Equals [!Ref TlsPemArn, ""]]
   CreatesBucket: !Equals [!Ref BackupBucket, ""]
 
 Resources:
@@ -62,7 +69,10 @@ Resources:
         - PolicyName: secrets
           PolicyDocument:
             Version: "2012-10-17"
-            Statement: [{Effect: Allow, Action: "secretsmanager:GetSecretValue", Resource: [!Ref Password, !Ref PeerSecret]}]
+            Statement:
+              - Effect: Allow
+                Action: "secretsmanager:GetSecretValue"
+                Resource: [!Ref Password, !Ref PeerSecret, !If [HasTls, !Ref TlsPemArn, !Ref "AWS::NoValue"]]
         - PolicyName: backups
           PolicyDocument:
             Version: "2012-10-17"
@@ -89,7 +99,10 @@ Resources:
       SecurityGroupIngress:
         - {Description: SSH, IpProtocol: tcp, FromPort: 22, ToPort: 22, CidrIp: !Ref ClientCidr}
         - {Description: SQL, IpProtocol: tcp, FromPort: 5433, ToPort: 5433, CidrIp: !Ref ClientCidr}
-        - {Description: RESP, IpProtocol: tcp, FromPort: 6379, ToPort: 6379, CidrIp: !Ref ClientCidr}
+        - Fn::If:
+            - HasTls
+            - {Description: RESP over TLS, IpProtocol: tcp, FromPort: 6380, ToPort: 6380, CidrIp: !Ref ClientCidr}
+            - {Description: RESP, IpProtocol: tcp, FromPort: 6379, ToPort: 6379, CidrIp: !Ref ClientCidr}
         - {Description: RESP per core, IpProtocol: tcp, FromPort: 6479, ToPort: 6734, CidrIp: !Ref ClientCidr}
         - {Description: HTTP, IpProtocol: tcp, FromPort: 8379, ToPort: 8379, CidrIp: !Ref ClientCidr}
         - {Description: gRPC, IpProtocol: tcp, FromPort: 9379, ToPort: 9379, CidrIp: !Ref ClientCidr}
@@ -115,6 +128,8 @@ Resources:
               #!/bin/bash
               set -euo pipefail
               secret() { aws secretsmanager get-secret-value --region ${AWS::Region} --secret-id "$1" --query SecretString --output text; }
+              # A command of its own, so that a failure stops the script instead of leaving plaintext open.
+              if [ -n "${TlsPemArn}" ]; then TLS_PEM=$(secret "${TlsPemArn}"); export TLS_PEM; fi
               PASSWORD=$(secret ${Password}) PEER_SECRET=$(secret ${PeerSecret}) \
                   corewheel-configure-node "$(hostname -I | cut -d ' ' -f 1)" ${Addresses}
               echo 'backup-to = "s3://${Name}/${AWS::StackName}"' >>/etc/corewheel/corewheel.toml

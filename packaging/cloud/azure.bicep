@@ -22,6 +22,10 @@ param password string
 @minLength(16)
 param peerSecret string
 
+@description('A certificate chain and its key as one PEM text, as Key Vault returns them. It closes plaintext.')
+@secure()
+param tlsPem string = ''
+
 @minValue(32)
 @maxValue(2048)
 param diskGiB int = 128
@@ -29,8 +33,9 @@ param vmSize string = 'Standard_E2s_v5'
 param name string = 'corewheel'
 param location string = resourceGroup().location
 
+var respPort = empty(tlsPem) ? '6379' : '6380'
 var rules = [
-  { access: 'Allow', sourceAddressPrefix: clientCidr, destinationPortRanges: ['22', '5433', '6379', '6479-6734', '8379', '9379'] }
+  { access: 'Allow', sourceAddressPrefix: clientCidr, destinationPortRanges: ['22', '5433', respPort, '6479-6734', '8379', '9379'] }
   { access: 'Allow', sourceAddressPrefixes: addresses, destinationPortRange: '7379' }
   // The default rules would admit the whole virtual network.
   { access: 'Deny', sourceAddressPrefix: 'VirtualNetwork', destinationPortRange: '*' }
@@ -85,15 +90,22 @@ resource nodes 'Microsoft.Compute/virtualMachines@2023-09-01' = [for i in range(
   }
 }]
 
-// The script receives the parameters as environment variables.
+// The script receives the parameters as environment variables, each of one line.
+var script = '''
+set -e
+TLS_PEM=$(echo "$TLS_BASE64" | base64 --decode) /usr/local/sbin/corewheel-configure-node "$ADDRESS" "$ADDRESSES"
+systemctl enable --now --no-block corewheel
+'''
+var tlsParameters = empty(tlsPem) ? [] : [{ name: 'TLS_BASE64', value: base64(tlsPem) }]
+
 resource configure 'Microsoft.Compute/virtualMachines/runCommands@2023-09-01' = [for (address, i) in addresses: {
   parent: nodes[i]
   name: 'configure'
   location: location
   properties: {
-    source: { script: '/usr/local/sbin/corewheel-configure-node "$ADDRESS" "$ADDRESSES" && systemctl enable --now --no-block corewheel' }
+    source: { script: script }
     parameters: [{ name: 'ADDRESS', value: address }, { name: 'ADDRESSES', value: join(addresses, ',') }]
-    protectedParameters: [{ name: 'PASSWORD', value: password }, { name: 'PEER_SECRET', value: peerSecret }]
+    protectedParameters: concat([{ name: 'PASSWORD', value: password }, { name: 'PEER_SECRET', value: peerSecret }], tlsParameters)
     treatFailureAsDeploymentFailure: true
   }
 }]

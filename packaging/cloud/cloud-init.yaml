@@ -9,11 +9,16 @@ write_files:
     content: |
       #!/bin/bash
       # Configures a member of a replica set: PASSWORD=... PEER_SECRET=... corewheel-configure-node OWN_IP IP,IP,IP
+      # With a certificate chain and its key in TLS_PEM, all client ports require TLS.
       set -euo pipefail
       : "${1:?the address of this node is required}" "${2:?the addresses of all nodes are required}" "${PASSWORD:?}" "${PEER_SECRET:?}"
       cd /etc/corewheel
       # A repeated deployment must not undo later changes.
-      if grep -q '^peer-listen' corewheel.toml; then exit; fi
+      if grep -q '^peer-listen' corewheel.toml; then
+          if [ -z "${TLS_PEM:-}" ] || grep -q '^tls-cert-file' corewheel.toml; then exit; fi
+          echo "this node was configured without TLS; add it to /etc/corewheel/corewheel.toml, or create new nodes" >&2
+          exit 1
+      fi
       put() { install --mode 600 --owner corewheel /dev/stdin "$1"; }
       put password <<<"$PASSWORD"
       put peer-secret <<<"$PEER_SECRET"
@@ -26,6 +31,19 @@ write_files:
       peers = "${2//,/:7379,}:7379"
       peer-secret-file = "/etc/corewheel/peer-secret"
       END
+      if [ -n "${TLS_PEM:-}" ]; then
+          put tls.pem <<<"$TLS_PEM"
+          cat >>new.toml <<END
+      port = 0
+      tls-port = 6380
+      tls-cert-file = "/etc/corewheel/tls.pem"
+      tls-key-file = "/etc/corewheel/tls.pem"
+      # These would move with the main port.
+      cluster-port-first = 6479
+      http-port = 8379
+      grpc-port = 9379
+      END
+      fi
       corewheel config check --config new.toml
       mv new.toml corewheel.toml
 
