@@ -100,8 +100,8 @@ pub(crate) async fn decide(
 }
 
 fn missing_secret(cluster: &Cluster, state: &State) -> Option<String> {
-    // The volumes store the password, and running members hold the peer secret, so new values would
-    // not work.
+    // Clients use the password, and running members hold the peer secret, so new values would lock
+    // them out.
     let has_volumes = state.groups.iter().any(|group| !group.claims.is_empty());
     let required = [
         (
