@@ -300,6 +300,17 @@ class ActiveActive(unittest.TestCase):
         self.link(eu, us, "--counter", "hits:")
         wait_for("the sum", lambda: [cluster.call("GET", key) for cluster in (eu, us)] == [b"2"] * 2)
 
+        # Unlinked regions still share their integers, until one is emptied.
+        for own, name in ((eu, "us"), (us, "eu")):
+            run(own, f"REGION UNLINK {name}; REGION NOCOUNTERS")
+        options = ("--counter", "hits:", "--merge-keys")
+        for own, peer in ((eu, us), (us, eu)):
+            self.assertIn("count twice", self.tool(own, "link", peer.first.leader().peer_address, *options, code=1).stderr)
+        us.call("FLUSHDB")
+        self.link(eu, us, *options)
+        converge(eu, us)
+        self.assertEqual(us.call("GET", key), b"2")
+
     def test_a_link_is_down_while_a_key_cannot_be_copied(self):
         eu, us = self.region("eu"), self.region("us")
         long_key = "long".ljust(2**14 + 1, "x")

@@ -34,6 +34,7 @@ pub async fn probe(
         .map_err(|error| format!("{address}: {error}"))?;
     let has_services = is_found(network, node, &Request::FindServices { db: db.0 }).await?;
     let copy_risk = copy_risk(network, node, db, &hello.namespace, &welcome).await?;
+    let has_links = node.definition(db).is_some_and(|own| !own.links.is_empty());
     let strategy = match welcome.has_increments {
         true => Strategy::Increments.name(),
         false => &welcome.strategy,
@@ -45,6 +46,7 @@ pub async fn probe(
         "strategy": strategy,
         "own_strategy": node.strategy(db).name(),
         "copy_risk": copy_risk,
+        "has_only_copy": welcome.is_empty && !has_links,
     }))
 }
 

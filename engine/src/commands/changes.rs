@@ -24,9 +24,9 @@ const DROP_NEEDS_FORCE: &str = "this sink reads through: without it, the keys th
 
 const NEEDS_LEVEL: &str = "a link without `--lossy-writes allow`, or with the strategy increments,";
 
-const PREFIX_IN_USE: &str = "this linked namespace has keys with the prefix, and an integer that \
+const PREFIX_IN_USE: &str = "this namespace has keys with the counter prefix, and an integer that \
     two regions have would count twice; choose an unused prefix, or delete the keys first. If no \
-    other region has them, run `REGION COUNTER prefix FORCE`";
+    other region's integers include them, run `REGION COUNTER prefix FORCE`";
 
 /// An error's text, with its code.
 type Outcome<T = ()> = Result<T, String>;
@@ -147,7 +147,7 @@ fn is_forced(options: &[&[u8]]) -> Outcome<bool> {
 }
 
 /// `REGION COUNTER prefix [FORCE]`. An existing integer becomes its region's share, which is wrong
-/// if a link has copied it.
+/// if a link, an import or a restore has given it to another region too.
 fn add_counter<K: Kernel>(
     ctx: &mut CommandContext<'_, K>,
     request: &Request,
@@ -155,11 +155,8 @@ fn add_counter<K: Kernel>(
     is_forced: bool,
 ) -> Outcome {
     let (db, proto) = (request.db, request.proto);
-    let may_be_shared = ctx
-        .shared()
-        .definition(db)
-        .is_some_and(|definition| !definition.links.is_empty() && !definition.is_counter(prefix));
-    if is_forced || !may_be_shared {
+    let definition = ctx.shared().definition(db);
+    if is_forced || definition.is_some_and(|definition| definition.is_counter(prefix)) {
         return edit(ctx, request, (prefix, Access::ReadWrite), |definition| {
             definition.counters.push(prefix.to_vec());
             Ok(())
@@ -168,10 +165,7 @@ fn add_counter<K: Kernel>(
     authorize(ctx, request, prefix, Access::ReadWrite)?;
     let level = ctx.shared().feature_level();
     level
-        .require(
-            FeatureLevel::V7,
-            "a new counter prefix in a linked namespace",
-        )
+        .require(FeatureLevel::V7, "a new counter prefix without FORCE")
         .map_err(|error| error.to_string())?;
     let client = ctx.client(request);
     let prefix = prefix.to_vec();

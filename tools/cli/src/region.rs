@@ -184,7 +184,10 @@ fn link(options: &LinkOptions) -> Result<u8, ToolError> {
     let strategy = choose_strategy(&mut server, options, &other);
     // First, so that no counter is exchanged as an ordinary key.
     for prefix in &options.counter {
-        ask(&mut server, &["COUNTER", prefix])?;
+        let mut args = vec!["COUNTER", prefix];
+        // An integer that no other region has cannot count twice.
+        args.extend((other["has_only_copy"] == true).then_some("FORCE"));
+        ask(&mut server, &args)?;
     }
     addresses.extend(items(&other["addresses"]).iter().map(cell));
     let region = cell(&other["region"]);

@@ -171,7 +171,7 @@ impl Cluster {
     fn define_region(&mut self, region: usize, first: usize) -> Result<(), String> {
         let nodes = [0..first + 1, first + 1..first + 4, first + 4..first + 5];
         let group = REGIONS[region][0];
-        self.command(group, DB, "REGION COUNTER count")?;
+        self.command(group, DB, "REGION COUNTER count FORCE")?;
         self.command(
             group,
             DB,
