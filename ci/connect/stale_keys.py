@@ -20,7 +20,8 @@ def a_filter_depends_only_on_the_row(source: Source) -> None:
     source.sql("CREATE FUNCTION is_listed(int) RETURNS bool STABLE RETURN $1 IN (SELECT id FROM u)")
     source.sql("INSERT INTO t VALUES (1, 1, 'now', 'infinity'), (2, 2, 'now', '2000-01-01')")
     with corewheel(durable=False) as server:
-        for condition in ["expires > now()", "expires > current_date", "expires > 'Today'", "id IN (SELECT id FROM u)", "is_listed(id)"]:
+        times = ["now()", "current_date", "'Today'", "$$now$$"]
+        for condition in [*(f"expires > {time}" for time in times), "id IN (SELECT id FROM u)", "is_listed(id)"]:
             Mirror(source, server, where=f"t={condition}").refuses("--allow-mutable-filter")
         assert not source.sql("SELECT 1 FROM pg_replication_slots UNION SELECT 1 FROM pg_publication")
         with Mirror(source, server, where="t=expires > '2020-01-01' AND body = 'now' -- comment") as mirror:

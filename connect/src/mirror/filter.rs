@@ -49,11 +49,10 @@ pub(super) fn may_use(condition: &str, column: &str) -> bool {
     })
 }
 
-/// Counts the [`RELATIVE_TIMES`] in the string constants of `sql`.
+/// Counts the [`RELATIVE_TIMES`] anywhere in `sql`, so that no form of quoting hides one.
 fn relative_times(sql: &str) -> usize {
     let sql = sql.to_ascii_lowercase();
-    let constants = sql.split('\'').skip(1).step_by(2);
-    let words = constants.flat_map(|text| text.split(|letter: char| !letter.is_alphabetic()));
+    let words = sql.split(|letter: char| !letter.is_alphabetic());
     words.filter(|word| RELATIVE_TIMES.contains(word)).count()
 }
 
