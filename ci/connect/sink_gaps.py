@@ -111,6 +111,42 @@ def a_volume_snapshot_overwrites_no_row(_: Source) -> None:
         assert rows(database) == keys(server) == expected
 
 
+@in_both
+def a_table_that_lost_commits_loses_the_rows_of_deleted_keys(database: Database) -> None:
+    def copy_tables(source: str, target: str) -> None:
+        for table in ("keys", "sinks"):
+            database.sql(f"CREATE TABLE IF NOT EXISTS {target}_{table} AS SELECT * FROM {source}_{table}")
+            database.sql(f"DELETE FROM {target}_{table}")
+            database.sql(f"INSERT INTO {target}_{table} SELECT * FROM {source}_{table}")
+
+    # More than one batch of keys.
+    names = [f"k:{number}" for number in range(1500)]
+    with corewheel(durable=False) as server:
+        pipeline(server, (["SET", name, "old"] for name in names))
+        connect("sink", database, server, *ONCE)
+        copy_tables("corewheel", "backup")
+        old = rows(database)
+        pipeline(server, [["DEL", *names[1::2]], ["MSET", "k:0", "new", "k:added", "new"]])
+        connect("sink", database, server, *ONCE)
+        copy_tables("backup", "corewheel")
+        assert "--take-over" in connect("sink", database, server, *ONCE, "--allow-overwrite", status=1)
+        assert rows(database) == old
+        assert "has lost commits" in connect("sink", database, server, *ONCE)
+        assert rows(database) == keys(server)
+
+        # The rows of flushed keys stay, also once the sink has stopped at the flush.
+        call(server, "FLUSHDB")
+        copy_tables("backup", "corewheel")
+        assert "load --replace" in connect("sink", database, server, *ONCE, status=1)
+        copy_tables("corewheel", "backup")
+        call(server, "SET", "k:0", "later")
+        for _attempt in range(2):
+            assert "load --replace" in connect("sink", database, server, *ONCE, status=1)
+        copy_tables("backup", "corewheel")
+        assert "load --replace" in connect("sink", database, server, *ONCE, status=1)
+        assert rows(database) == old
+
+
 def long_keys_stop_the_sink(_: Source) -> None:
     database = Sqlite()
     longest = "k:".ljust(KEY_BYTES_MAX, "x")
@@ -186,6 +222,7 @@ if __name__ == "__main__":
         a_flush_that_cannot_save_the_backlog_changes_no_shard,
         a_restored_server_overwrites_no_row,
         a_volume_snapshot_overwrites_no_row,
+        a_table_that_lost_commits_loses_the_rows_of_deleted_keys,
         long_keys_stop_the_sink,
         lost_data_causes_a_warning,
         a_cluster_stops_once_another_has_written_its_table,

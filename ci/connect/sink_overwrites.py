@@ -77,6 +77,12 @@ def a_stopped_sink_can_still_delete_the_rows() -> None:
         sink.wait_failure("--delete-on-flush")
         connect("sink", database, server, *ONCE, "--delete-on-flush")
         assert values(database) == {b"k:new": b"2"}
+        # A takeover ends once the sink has caught up.
+        with Sink(database, server, take_over=True) as successor:
+            successor.wait_log()
+            pipeline(server, [["FLUSHDB"], ["INCR", "k:new"]])
+            successor.wait_failure("load --replace")
+        assert values(database) == {b"k:new": b"2"}
 
 
 def lost_data_replaces_no_row() -> None:

@@ -26,20 +26,24 @@ pub(crate) fn keys(
     Ok(())
 }
 
-/// Sends `command` once for each key of a page, which is from one group, in one pipeline.
-pub(crate) fn call_for_each(cluster: &mut Cluster, command: &[&str], page: &[Reply]) -> Result<()> {
-    let Some(first) = page.first() else {
-        return Ok(());
+/// Sends `command` once for each of these keys of one group, in one pipeline.
+pub(crate) fn call_for_each<'a>(
+    cluster: &mut Cluster,
+    command: &[&str],
+    keys: impl Iterator<Item = &'a [u8]> + Clone,
+) -> Result<Vec<Reply>> {
+    let Some(first) = keys.clone().next() else {
+        return Ok(Vec::new());
     };
-    let request = |key: &Reply| {
+    let request = |key: &[u8]| {
         let mut request = ArgList::of(command);
-        request.push(key.bytes());
+        request.push(key);
         request.request()
     };
     cluster.attempt(|cluster| {
-        let leader = cluster.owner(partition::of_key(first.bytes()))?;
-        leader.send(&Vec::from_iter(page.iter().flat_map(request)))?;
-        page.iter().try_for_each(|_| leader.receive().map(drop))
+        let leader = cluster.owner(partition::of_key(first))?;
+        leader.send(&Vec::from_iter(keys.clone().flat_map(request)))?;
+        keys.clone().map(|_| leader.receive()).collect()
     })
 }
 

@@ -151,7 +151,8 @@ impl Invalidator {
     /// One script for each key, so that none pauses other shards.
     fn delete_tagged(&mut self, page: &[Reply]) -> Result<()> {
         let script = include_str!("delete_if_tagged.lua");
-        scan::call_for_each(&mut self.cluster, &["EVAL", script, "1"], page)
+        let keys = page.iter().map(Reply::bytes);
+        scan::call_for_each(&mut self.cluster, &["EVAL", script, "1"], keys).map(drop)
     }
 
     /// Visits each page of the keys with a prefix, and starts over after a transient error.

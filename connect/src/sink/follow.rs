@@ -11,7 +11,7 @@ use super::progress::Progress;
 use super::read_through::{Loaders, Source};
 use super::retry::retry;
 use super::table::Table;
-use super::{SinkOptions, overwrite, registry, reset};
+use super::{SinkOptions, overwrite, registry, reset, rewind};
 use crate::corewheel::cluster::Cluster;
 use crate::corewheel::resp::Reply;
 use crate::corewheel::{partition, scan};
@@ -229,6 +229,7 @@ impl Session<'_> {
             let is_caught_up = complete == partition::COUNT && served == complete;
             if is_caught_up {
                 overwrite::check_stopped(&self.table, &self.cursor)?;
+                self.options.has_caught_up.set(true);
             }
             let is_done =
                 self.options.once && is_caught_up && self.is_map_unchanged(&mut epochs)?;
@@ -274,7 +275,7 @@ impl Session<'_> {
             }
             let is_empty =
                 page.cursor == self.cursor && page.changes.is_empty() && page.flushed.is_empty();
-            if is_empty || registry::commit(&mut self.table, &self.cursor, &page)? {
+            if is_empty || self.commit(&page)? {
                 self.cursor.clone_from(&page.cursor);
                 *self.own_sink = sink;
                 self.progress.count(&page);
@@ -282,6 +283,35 @@ impl Session<'_> {
             }
             self.stand_by(sink)?;
         }
+    }
+
+    /// Commits a page with its cursor. Returns false, and writes nothing, unless the stored cursor
+    /// is the one that the page was read with.
+    fn commit(&mut self, page: &Page) -> Result<bool> {
+        self.table.database.begin()?;
+        if !registry::swap_cursor(&mut self.table, &self.cursor, &page.cursor)? {
+            return self.table.database.execute("COMMIT").map(|()| false);
+        }
+        if let Some(&partition) = page.rewound.first() {
+            rewind::delete_rows_without_key(
+                self.options,
+                &mut self.table,
+                self.cluster,
+                &page.rewound,
+            )?;
+            // Keys are also missing after a flush, which the server then reports instead.
+            if !self
+                .read_page(partition)?
+                .rewound
+                .is_superset(&page.rewound)
+            {
+                return Err(Error::Transient(
+                    "the keys were replaced during their check".into(),
+                ));
+            }
+        }
+        self.table.apply(page)?;
+        self.table.database.execute("COMMIT").map(|()| true)
     }
 
     fn read_page(&mut self, partition: usize) -> Result<Page> {
@@ -315,7 +345,7 @@ impl Session<'_> {
         if *self.own_sink == sink {
             return Err(self.shared_table());
         }
-        let is_allowed = if self.options.take_over {
+        let is_allowed = if self.options.takes_over() {
             true
         } else if self.options.read_through {
             // Until the server had the sink again, an `INCR` started from zero instead of its row.
@@ -335,7 +365,7 @@ impl Session<'_> {
                 return Err(self.takeover_refused());
             }
             if previous == self.cursor {
-                let consequence = if self.options.read_through && !self.options.take_over {
+                let consequence = if self.options.read_through && !self.options.takes_over() {
                     "it continues from the rows"
                 } else {
                     let cause = "Corewheel has lost the sink, or is another cluster";

@@ -13,6 +13,7 @@ mod read_through;
 mod registry;
 mod reset;
 mod retry;
+mod rewind;
 mod row;
 mod table;
 pub(crate) mod value;

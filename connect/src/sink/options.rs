@@ -5,6 +5,7 @@ use crate::corewheel::cluster::Cluster;
 use crate::corewheel::connection::ServerOptions;
 use crate::error::Result;
 use crate::heartbeat::HeartbeatOptions;
+use std::cell::Cell;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -64,7 +65,10 @@ pub(crate) struct SinkOptions {
     pub(super) allow_overwrite: bool,
     /// Let the keys overwrite rows from before a flush or a loss of data, or from another sink
     #[arg(long)]
-    pub(super) take_over: bool,
+    take_over: bool,
+    /// That ends `take_over`, which must not cover a later flush or loss.
+    #[arg(skip)]
+    pub(super) has_caught_up: Cell<bool>,
     /// Remove the sink and exit; its rows stay
     #[arg(long, conflicts_with = "once")]
     pub(super) drop: bool,
@@ -116,9 +120,13 @@ pub(super) struct Endpoints {
 }
 
 impl SinkOptions {
+    pub(super) fn takes_over(&self) -> bool {
+        self.take_over && !self.has_caught_up.get()
+    }
+
     /// Whether keys may replace rows that they were written without.
     pub(super) fn may_replace_rows(&self) -> bool {
-        self.take_over || self.allow_overwrite
+        self.takes_over() || self.allow_overwrite
     }
 
     pub(crate) fn check(&self) -> Result<()> {

@@ -49,7 +49,7 @@ pub(super) fn check_new_sink(
     if !options.read_through {
         return check_rows(options, table, "the sink is new");
     }
-    if options.take_over || !table.has_rows()? || !may_have_keys(cluster, table.prefix)? {
+    if options.takes_over() || !table.has_rows()? || !may_have_keys(cluster, table.prefix)? {
         return Ok(());
     }
     Err(Error::Fatal(format!(
@@ -113,6 +113,8 @@ pub(super) fn handle_flushes(
     }
     page.changes
         .retain(|key, _| !stopped.contains(&partition::of_key(key)));
+    page.rewound
+        .retain(|partition| !stopped.contains(partition));
     cursor::append_stopped(&mut page.cursor, &stopped);
     Ok(())
 }

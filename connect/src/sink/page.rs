@@ -18,6 +18,8 @@ pub(crate) struct Page {
     pub(super) complete: usize,
     /// The partitions whose keys were all deleted before the changes.
     pub(super) flushed: BTreeSet<usize>,
+    /// The partitions that start a new copy because the table has [lost commits](super::rewind).
+    pub(super) rewound: BTreeSet<usize>,
     /// Prefixes whose rows in these partitions were erased before the changes.
     pub(super) erased: BTreeMap<Vec<u8>, BTreeSet<usize>>,
     /// The last state of each key; `None` if it is deleted.
@@ -39,14 +41,15 @@ impl Page {
             complete,
             Reply::Array(flushed),
             Reply::Array(entries),
-            of_read_through @ ..,
+            extras @ ..,
         ] = reply.items()
         else {
             return Err(malformed());
         };
-        let erasures = match of_read_through {
-            [] => None,
-            [Reply::Array(erasures)] => Some(erasures),
+        let (erasures, rewound) = match extras {
+            [] => (None, &[][..]),
+            [Reply::Array(erasures)] => (Some(erasures), &[][..]),
+            [Reply::Null, Reply::Array(rewound)] => (None, &rewound[..]),
             _ => return Err(malformed()),
         };
         let mut erased = BTreeMap::new();
@@ -78,6 +81,7 @@ impl Page {
             served: number(served)?,
             complete: number(complete)?,
             flushed,
+            rewound: rewound.iter().map(number).collect::<Result<_>>()?,
             erased,
             changes,
         })

@@ -1,7 +1,6 @@
 //! The table `corewheel_sinks`, which holds each sink's name and cursor, and keeps two sinks from
 //! writing the same rows.
 
-use super::page::Page;
 use super::table::Table;
 use crate::error::{Error, Result};
 use crc::{CRC_64_XZ, Crc};
@@ -130,19 +129,12 @@ pub(super) fn may_list(table: &mut Table<'_>, name: &str) -> Result<bool> {
     }
 }
 
-/// Commits a page with its cursor. Returns false, and writes nothing, unless the stored cursor is
-/// the one that the page was read with.
-pub(super) fn commit(table: &mut Table<'_>, read_with: &[u8], page: &Page) -> Result<bool> {
-    table.database.begin()?;
+/// Returns false, and writes nothing, unless the stored cursor is `old`.
+pub(super) fn swap_cursor(table: &mut Table<'_>, old: &[u8], new: &[u8]) -> Result<bool> {
     let swap = format!(
         "UPDATE corewheel_sinks SET cursor = $4 WHERE {OWN_ROW} AND cursor = $3 RETURNING name"
     );
-    let is_swapped = query(table, &swap, &[read_with, &page.cursor])?.is_some();
-    if is_swapped {
-        table.apply(page)?;
-    }
-    table.database.execute("COMMIT")?;
-    Ok(is_swapped)
+    Ok(query(table, &swap, &[old, new])?.is_some())
 }
 
 pub(super) fn dropped() -> Error {

@@ -7,6 +7,7 @@ use super::follow::{create_request, lock_existing, may_have_keys};
 use super::table::Table;
 use super::{SinkOptions, registry};
 use crate::corewheel::cluster::Cluster;
+use crate::corewheel::resp::Reply;
 use crate::corewheel::scan;
 use crate::error::{Error, Result};
 use wire::ArgList;
@@ -31,7 +32,7 @@ pub(super) fn run(
         table.database.execute("COMMIT")?;
         discard_keys(cluster, table.prefix, &reset)?;
         lock_existing(options, table, cluster)?;
-    } else if options.take_over || !may_have_keys(cluster, table.prefix)? {
+    } else if options.takes_over() || !may_have_keys(cluster, table.prefix)? {
         cluster.owner(0)?.call(&reset)?;
     } else {
         return Err(Error::Fatal(format!(
@@ -70,7 +71,8 @@ fn delete_keys(cluster: &mut Cluster, prefix: &str) -> Result<usize> {
     let mut count = 0;
     scan::keys(cluster, &scan::prefix_pattern(prefix), |keys| {
         count += keys.len();
-        scan::call_for_each(&mut deleter, &["SINK", "DISCARD"], keys)
+        let keys = keys.iter().map(Reply::bytes);
+        scan::call_for_each(&mut deleter, &["SINK", "DISCARD"], keys).map(drop)
     })?;
     if cluster.settled_epochs()? != epochs {
         return Err(Error::Transient("partitions moved during the scan".into()));

@@ -1,6 +1,6 @@
 //! The statements on a table of keys.
 
-use super::database::{Database, Visitor};
+use super::database::{Chooser, Database, Visitor, one_run_each};
 use super::page::Page;
 use crate::corewheel::partition;
 use crate::error::Result;
@@ -76,13 +76,19 @@ impl Table<'_> {
                 let sql = format!("DELETE {}", self.selection());
                 heartbeat::during(|| self.database.query(&sql, &[prefix]).map(drop))
             }
-            _ => self.database.delete_selected(
-                &format!("SELECT key {}", self.selection()),
-                prefix,
-                &|key| partitions.contains(&partition::of_key(key)),
-                &self.deletion(),
-            ),
+            _ => self.delete_chosen(prefix, &mut |keys| {
+                keys.retain(|key| partitions.contains(&partition::of_key(key)));
+                Ok(())
+            }),
         }
+    }
+
+    /// Deletes the rows under a prefix that `choose` retains. Call it within a transaction.
+    pub(super) fn delete_chosen(&mut self, prefix: &[u8], choose: Chooser<'_>) -> Result<()> {
+        let select = format!("SELECT key {}", self.selection());
+        let delete = self.deletion();
+        self.database
+            .delete_selected(&select, prefix, choose, &delete)
     }
 
     /// Needs no fencing: if a key's expiry time was extended, that change writes the whole row
@@ -116,8 +122,7 @@ impl Table<'_> {
     /// Streams the same columns of those of these keys that have a row.
     pub(super) fn find(&mut self, keys: &[&[u8]], visit: Visitor<'_>) -> Result<()> {
         let sql = format!(r#"SELECT {COLUMNS} FROM "{}" WHERE key = $1"#, self.name);
-        let runs: Vec<_> = keys.iter().map(|key| vec![Some(*key)]).collect();
-        self.database.run(&sql, &runs, visit)
+        self.database.run(&sql, &one_run_each(keys), visit)
     }
 
     fn deletion(&self) -> String {

@@ -18,7 +18,7 @@ pub(super) struct CopyCursor(pub(super) u64);
 
 impl CopyCursor {
     pub(super) const START: CopyCursor = CopyCursor(0);
-    const DONE: CopyCursor = CopyCursor(u64::MAX);
+    pub(super) const DONE: CopyCursor = CopyCursor(u64::MAX);
 
     fn new(scan_tag: u64, bucket: u32) -> CopyCursor {
         CopyCursor(scan_tag << 32 | u64::from(bucket))

@@ -83,6 +83,7 @@ impl Partition<'_> {
         if self.has_stored_definition() {
             self.store_definition();
         }
+        self.continue_audit(keys);
         // Backlogs are measured anew in every pass, so a partition stays due while it adds to one.
         let oversized = self.review_oversized(keys);
         let mut has_status = oversized > 0;
@@ -99,6 +100,7 @@ impl Partition<'_> {
         self.collect_erasures();
         *budget -= self.purge_counters(*budget);
         let has_work = has_status
+            || !self.state.audit.is_finished()
             || *budget == 0
             || self.count_pending(0) > 0
             || self.next_counter_expiry().is_some();

@@ -15,6 +15,7 @@
 //! 4. `receive` gets the acknowledgement back. The change is *stable* once it is acknowledged in a
 //!    page after which the other region had nothing left to send. Then `partition` removes it.
 
+mod audit;
 mod capture;
 mod codec;
 mod conflict;

@@ -25,7 +25,10 @@ fn row_name(key: &[u8]) -> Vec<u8> {
 
 impl Partition<'_> {
     pub(super) fn record_oversized(&mut self, key: &[u8]) {
-        self.rows.set(&row_name(key), Some(&[]));
+        let name = row_name(key);
+        if self.rows.row(&name).is_none() {
+            self.rows.set(&name, Some(&[]));
+        }
         self.events.note();
     }
 

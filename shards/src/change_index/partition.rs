@@ -4,6 +4,7 @@
 //! Changes are ordered by their sequences, which only rise, and are
 //! removed from the front once they are stable for every consumer that needs them.
 
+use super::audit::Audit;
 use super::codec::{put_numbers, take_numbers};
 use super::elements::{Part, PartIndex};
 use super::history::{History, NO_HISTORY};
@@ -94,6 +95,7 @@ pub(super) struct State {
     /// By consumer, for those that are behind.
     pub(super) waiting: BTreeMap<u64, Waiting>,
     pub(super) history: History,
+    pub(super) audit: Audit,
 }
 
 impl Events {
@@ -143,6 +145,9 @@ impl State {
                 state.progress.insert(number, progress);
                 state.clock = state.clock.max(clock);
             }
+        }
+        if state.definition_version == 0 {
+            state.audit = Audit::finished();
         }
         state.start_tenure(scope.tenure);
         state

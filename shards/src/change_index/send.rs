@@ -238,6 +238,7 @@ impl Partition<'_> {
             return Ok(NextPage::Unverified(page));
         }
 
+        self.check_audit(keys, b"")?;
         page.from = self.page_start(&progress, sent);
         page.to = page.from;
         let mut builder = PageBuilder {

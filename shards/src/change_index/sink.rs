@@ -61,8 +61,15 @@ impl Partition<'_> {
             self.events.note();
             return;
         }
+        if self.is_rewound(sink, given) {
+            builder.page.rewound.push(self.scope.id.0);
+        }
         let mut position = self.acknowledge_sink(sink, given);
         builder.page.served += 1;
+        if let Err(error) = self.check_audit(keys, &sink.prefix) {
+            builder.page.error = Some(error);
+            return;
+        }
 
         let end = self.read_erasures(sink, &mut position, builder);
         // A page's flushes precede its entries, so what was saved before a flush needs an earlier
@@ -98,6 +105,14 @@ impl Partition<'_> {
         // A new sink starts at the partition's clock, without having acknowledged that.
         let has_read = acknowledged.copy != CopyCursor::START;
         (sink.read_through.is_some() && has_read).then_some(acknowledged)
+    }
+
+    /// Whether the sink has lost changes that it has acknowledged, so that its rows of missing keys
+    /// are those of deleted ones. After a flush, they may be the only copy of their values.
+    fn is_rewound(&self, sink: &Sink, given: Position) -> bool {
+        let first = self.flushed_at().max(FIRST_SEQUENCE);
+        let acknowledged = self.progress(sink.id).acknowledged.sequence;
+        sink.read_through.is_none() && (first..acknowledged).contains(&given.sequence)
     }
 
     /// Returns the position from which to read.

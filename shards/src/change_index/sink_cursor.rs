@@ -38,6 +38,8 @@ pub struct SinkPage {
     pub(super) flushed: Vec<u16>,
     /// Prefixes whose rows in a partition must be deleted before the entries.
     pub(super) erased: Vec<(Vec<u8>, u16)>,
+    /// The partitions that start a new copy because the table has lost commits.
+    pub(super) rewound: Vec<u16>,
     pub(super) count: u32,
     /// That many RESP2 arrays.
     pub(super) entries: Vec<u8>,
@@ -117,7 +119,8 @@ impl SinkCursor {
 
     /// Writes the reply to `SINK READ`: the next cursor, the time, the served and complete
     /// partitions, the flushed ones, and the entries. A read-through sink also gets the erased
-    /// prefixes, each with its partitions.
+    /// prefixes, each with its partitions. Any other gets a null and the rewound partitions, if
+    /// there are any.
     pub fn reply(mut self, pages: &[SinkPage], now: u64, reply: &mut Reply<'_>) {
         if pages.iter().any(|page| page.is_rolled_back) {
             let cause = SinkCursor::why_rolled_back(self.reads_through);
@@ -130,20 +133,21 @@ impl SinkCursor {
             return reply.error(&format!("ERR {error}"));
         }
         pages.iter().for_each(|page| self.advance(page));
-        reply.array(6 + usize::from(self.reads_through));
+        let has_rewound = pages.iter().any(|page| !page.rewound.is_empty());
+        reply.array(6 + usize::from(self.reads_through) + 2 * usize::from(has_rewound));
         reply.bulk(&self.encode());
         reply.integer(now as i64);
         reply.integer(pages.iter().map(|page| i64::from(page.served)).sum());
         reply.integer(pages.iter().map(|page| i64::from(page.complete)).sum());
-        reply.array(pages.iter().map(|page| page.flushed.len()).sum());
-        pages
-            .iter()
-            .flat_map(|page| &page.flushed)
-            .for_each(|partition| reply.integer((*partition).into()));
+        write_partitions(pages.iter().flat_map(|page| &page.flushed), reply);
         reply.array(pages.iter().map(|page| page.count as usize).sum());
         pages.iter().for_each(|page| reply.raw(&page.entries));
         if self.reads_through {
             write_erasures(pages, reply);
+        }
+        if has_rewound {
+            reply.null();
+            write_partitions(pages.iter().flat_map(|page| &page.rewound), reply);
         }
     }
 
@@ -159,6 +163,11 @@ impl SinkCursor {
     pub(crate) fn position(&self, partition: PartitionId) -> Position {
         self.positions[usize::from(partition.0)]
     }
+}
+
+fn write_partitions<'a>(partitions: impl Iterator<Item = &'a u16> + Clone, reply: &mut Reply<'_>) {
+    reply.array(partitions.clone().count());
+    partitions.for_each(|partition| reply.integer((*partition).into()));
 }
 
 fn write_erasures(pages: &[SinkPage], reply: &mut Reply<'_>) {

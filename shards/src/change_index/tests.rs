@@ -630,6 +630,37 @@ fn an_oversized_value_is_counted_and_does_not_block_the_link() {
 }
 
 #[test]
+fn a_new_leader_finds_what_a_finished_copy_has_left_out() {
+    let mut world = pair();
+    let region = &mut world.regions[0];
+    let reader = Reader::new(region, false);
+    let sink_error = |region: &mut Region| {
+        let cursor = reader.cursor.encode();
+        let page = region.shard.read_sink(DB, &cursor, &is_served, region.now);
+        page.unwrap().error
+    };
+    assert_eq!(sink_error(region), None);
+    // Writes that are not captured stand for the keys that a copy has skipped.
+    let long_key = "{t}".to_owned() + &"x".repeat(KEY_BYTES_MAX);
+    let large = format!("setrange {{t}}large {} x", 64 << 20);
+    for line in [format!("set {long_key} v"), large] {
+        execute(&mut region.shard, &line, region.now);
+    }
+    region.fail_over();
+    (0..2).for_each(|_| world.settle());
+    let region = &mut world.regions[0];
+    for error in [sink_error(region), world.wires[0].error.take()] {
+        assert!(error.unwrap().contains("a key above 16 KiB"));
+    }
+
+    region.run(&format!("del {long_key}"));
+    assert_eq!(sink_error(region), None);
+    let backlogs = region.shard.maintain_changes(&is_served, region.now);
+    let oversized = backlogs.values().map(|backlog| backlog.oversized);
+    assert_eq!(oversized.sum::<u64>(), 1);
+}
+
+#[test]
 fn what_cannot_merge_is_refused_by_name() {
     let region = &mut pair().regions[0];
     let large = "x".repeat(1 << 20);

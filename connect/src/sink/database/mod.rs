@@ -12,6 +12,10 @@ use std::path::{Path, PathBuf};
 /// `None` is NULL.
 pub(super) type Cell<'a> = Option<&'a [u8]>;
 pub(super) type Visitor<'a> = &'a mut dyn FnMut(&[Cell<'_>]) -> Result<()>;
+/// Retains the keys of a batch whose rows are to be deleted.
+pub(super) type Chooser<'a> = &'a mut dyn FnMut(&mut Vec<Vec<u8>>) -> Result<()>;
+
+const BATCH_KEYS: usize = 1000;
 
 pub(super) struct Dialect {
     /// The type of a binary-safe column that can be compared with a string literal.
@@ -47,12 +51,12 @@ pub(super) trait Database {
     fn run(&mut self, sql: &str, runs: &[Vec<Cell<'_>>], visit: Visitor<'_>) -> Result<()>;
 
     /// Within a transaction, runs `delete` for each key that `select` returns for `prefix` and that
-    /// `filter` accepts.
+    /// `choose` retains.
     fn delete_selected(
         &mut self,
         select: &str,
         prefix: &[u8],
-        filter: &dyn Fn(&[u8]) -> bool,
+        choose: Chooser<'_>,
         delete: &str,
     ) -> Result<()>;
 
@@ -79,6 +83,11 @@ pub(super) trait Database {
             .query(self.dialect().find_table, &[name.as_bytes()])?
             .is_empty())
     }
+}
+
+/// The parameters of a statement that runs once for each key.
+pub(super) fn one_run_each<'a>(keys: &'a [impl AsRef<[u8]>]) -> Vec<Vec<Cell<'a>>> {
+    keys.iter().map(|key| vec![Some(key.as_ref())]).collect()
 }
 
 pub(super) enum Location {

@@ -3,7 +3,7 @@
 //! It keeps no session state, so that it works through a pooler in transaction mode: every
 //! statement runs in a transaction that first applies the settings.
 
-use super::{Cell, Database, Dialect, Visitor};
+use super::{BATCH_KEYS, Cell, Chooser, Database, Dialect, Visitor, one_run_each};
 use crate::error::Result;
 use crate::postgres::config::Config;
 use crate::postgres::connection::Connection;
@@ -111,7 +111,7 @@ impl Database for Postgres {
         &mut self,
         select: &str,
         prefix: &[u8],
-        filter: &dyn Fn(&[u8]) -> bool,
+        choose: Chooser<'_>,
         delete: &str,
     ) -> Result<()> {
         self.query(
@@ -119,16 +119,13 @@ impl Database for Postgres {
             &[prefix],
         )?;
         loop {
-            let rows = self.query("FETCH 1000 FROM selected", &[])?;
+            let rows = self.query(&format!("FETCH {BATCH_KEYS} FROM selected"), &[])?;
             if rows.is_empty() {
                 return self.execute("CLOSE selected");
             }
-            let keys: Vec<_> = rows
-                .iter()
-                .filter(|row| filter(&row[0]))
-                .map(|row| vec![Some(&row[0][..])])
-                .collect();
-            self.run(delete, &keys, &mut |_| Ok(()))?;
+            let mut keys = rows.concat();
+            choose(&mut keys)?;
+            self.run(delete, &one_run_each(&keys), &mut |_| Ok(()))?;
         }
     }
 }

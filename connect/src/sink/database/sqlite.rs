@@ -1,7 +1,7 @@
 //! A sink's connection to SQLite. A BLOB never equals a string literal, so bytes are bound as TEXT
 //! unless they are binary.
 
-use super::{Cell, Database, Dialect, Visitor};
+use super::{BATCH_KEYS, Cell, Chooser, Database, Dialect, Visitor, one_run_each};
 use crate::error::{Error, Result};
 use crate::sink::value::as_text;
 use rusqlite::types::ValueRef;
@@ -98,26 +98,28 @@ impl Database for Sqlite {
         run(&self.connection, sql, runs, visit)
     }
 
-    /// SQLite allows deleting the current row of a running query.
+    /// SQLite allows deleting the rows that a running query has returned.
     fn delete_selected(
         &mut self,
         select: &str,
         prefix: &[u8],
-        filter: &dyn Fn(&[u8]) -> bool,
+        choose: Chooser<'_>,
         delete: &str,
     ) -> Result<()> {
-        run(
-            &self.connection,
-            select,
-            &[vec![Some(prefix)]],
-            &mut |row| {
-                if row[0].is_some_and(filter) {
-                    run(&self.connection, delete, &[row.to_vec()], &mut |_| Ok(()))
-                } else {
-                    Ok(())
-                }
-            },
-        )
+        let connection = &self.connection;
+        let mut finish = |mut keys: Vec<Vec<u8>>| {
+            choose(&mut keys)?;
+            run(connection, delete, &one_run_each(&keys), &mut |_| Ok(()))
+        };
+        let mut batch = Vec::new();
+        run(connection, select, &[vec![Some(prefix)]], &mut |row| {
+            batch.extend(row[0].map(Vec::from));
+            if batch.len() == BATCH_KEYS {
+                finish(std::mem::take(&mut batch))?;
+            }
+            Ok(())
+        })?;
+        finish(batch)
     }
 }
 
