@@ -1,20 +1,26 @@
 """Every full copy is one point in time, while keys are renamed and amounts are moved between shards."""
 
 import contextlib
+import os
 import threading
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from judge import resp
+from judge.async_group import ASYNC, wait_copied
 from judge.commands import wait_loaded
 from judge.polling import wait_for
-from judge.program import resp_server, run_tool
+from judge.program import COREWHEEL, resp_server, run_tool
+from judge.replica_set import ReplicaSet
 from judge.server import Server
 from judge.suite import Case, run_functions, temporary_directory
 
 JOBS, ACCOUNTS, BALANCE, FILLERS = 60, 8, 1000, 8000
 # The writer uses a second namespace, so that a policy can make only that one unlogged.
 NAMESPACE = 1
+COUNTERS = [f"counter:{n}" for n in range(6)]
+ROUNDS = 40
 # Makes a copy of a busy server, and returns its data directory.
 Route = Callable[[Server, Path], Path]
 
@@ -128,19 +134,73 @@ def replica_reads() -> None:
                 assert_consistent(client)
 
 
+def assert_prefix(client: resp.Client) -> int:
+    """Checks that the counters are as after some number of increments in turn, and returns the first."""
+    counts = [int(count or 0) for count in client.call("MGET", *COUNTERS)]
+    assert counts == sorted(counts, reverse=True) and counts[0] - counts[-1] <= 1, counts
+    return counts[0]
+
+
+def assert_reads_see_prefixes(source: resp.Client, readers: list[resp.Client], extra: tuple[object, ...] = ("PING",)) -> None:
+    """One client increments keys on all shards in turn, with and without pipelining."""
+    increments = [("INCR", key) for key in COUNTERS]
+    first = assert_prefix(source)
+
+    def count() -> None:
+        for _ in range(ROUNDS):
+            source.pipeline_raw([*increments, extra] * 9)
+            for increment in increments:
+                source.call(*increment)
+
+    with ThreadPoolExecutor() as pool:
+        writer = pool.submit(count)
+        while not writer.done():
+            for reader in readers:
+                assert_prefix(reader)
+        writer.result()
+    wait_for("the last write", lambda: all(assert_prefix(reader) == first + 10 * ROUNDS for reader in readers))
+
+
+def replicas_keep_the_order_of_writes() -> None:
+    with contextlib.ExitStack() as stack:
+        primary, *replicas = map(stack.enter_context, (resp_server(), resp_server(cores=2), Server(os.environ["REDIS7_SERVER"])))
+        source, *readers = (stack.enter_context(server.client()) for server in (primary, *replicas))
+        for reader in readers:
+            reader.call("REPLICAOF", "127.0.0.1", primary.port)
+        wait_for("the full syncs", lambda: all(resp.info(reader)["master_link_status"] == "up" for reader in readers))
+        assert_reads_see_prefixes(source, readers)
+        # A field's TTL divides the stream's transactions, and only Corewheel joins them again.
+        source.call("HSET", "hash", "field", 1)
+        assert_reads_see_prefixes(source, readers[:1], ("HEXPIRE", "hash", 1000, "FIELDS", 1, "field"))
+        assert source.call("WAIT", 2, 0) == 2
+        assert assert_prefix(readers[1]) == 20 * ROUNDS
+        assert readers[0].call("HTTL", "hash", "FIELDS", 1, "field")[0] > 0
+        assert resp.info(source)["sync_full"] == "2"
+
+
+def followers_case(name: str, *flags: str) -> Case:
+    def run() -> None:
+        two_cores = f"0,{(os.cpu_count() or 1) - 1}"
+        with ReplicaSet(COREWHEEL, 2, flags=["--follower-reads", *flags], cores=[two_cores]) as group:
+            wait_copied(group)
+            (follower,) = group.followers()
+            with group.leader().client() as source, follower.client() as reader:
+                assert_reads_see_prefixes(source, [reader])
+
+    run.__name__ = f"{name}_followers_keep_the_order_of_writes"
+    return run
+
+
 def crash_keeps_a_prefix() -> None:
-    """One client increments keys on all shards in turn."""
-    keys = [f"counter:{n}" for n in range(6)]
     with temporary_directory() as root:
         for crashes in range(1, 5):
             with resp_server("--dir", root, "--durability", "periodic:1000") as server, server.client() as client:
                 wait_loaded(server)
-                counts = [int(count or 0) for count in client.call("MGET", *keys)]
-                assert counts == sorted(counts, reverse=True) and counts[0] - counts[-1] <= 1, counts
-                client.call("MSET", *(word for key in keys for word in (key, 0)))
+                assert_prefix(client)
+                client.call("MSET", *(word for key in COUNTERS for word in (key, 0)))
                 for _ in range(40 * crashes):
-                    client.pipeline_raw([("INCR", key) for key in keys] * 10)
-                client.send(b"".join(resp.encode(("INCR", key)) for key in keys) * 100)
+                    client.pipeline_raw([("INCR", key) for key in COUNTERS] * 10)
+                client.send(b"".join(resp.encode(("INCR", key)) for key in COUNTERS) * 100)
                 server.kill()
 
 
@@ -156,4 +216,6 @@ ROUTES: list[tuple[Route, str]] = [
 ]
 
 if __name__ == "__main__":
-    run_functions([*(copy_case(*row) for row in ROUTES), replica_reads, crash_keeps_a_prefix], threads=2)
+    copies = [copy_case(*row) for row in ROUTES]
+    followers = [followers_case("asynchronous", *ASYNC), followers_case("periodic", "--durability", "periodic:1000")]
+    run_functions([*copies, replica_reads, replicas_keep_the_order_of_writes, *followers, crash_keeps_a_prefix], threads=2)

@@ -25,6 +25,10 @@ pub(crate) enum Note {
     /// mean equal data.
     ScanBegins,
     ScanEnds,
+    /// The commands up to [`Note::GroupEnds`] are one transaction, which the stream has to divide
+    /// for older servers.
+    GroupBegins,
+    GroupEnds,
     Definitions(DefinitionChanges),
     /// Follows the `SET` of an item's string, in the same transaction.
     Item {
@@ -86,6 +90,8 @@ impl Note {
         match self {
             Note::ScanBegins => words.push(b"scan-begins"),
             Note::ScanEnds => words.push(b"scan-ends"),
+            Note::GroupBegins => words.push(b"group-begins"),
+            Note::GroupEnds => words.push(b"group-ends"),
             Note::Erasure => words.push(b"erasure"),
             Note::Omission => words.push(b"omission"),
             Note::Item { key, prefix } => words.extend([b"item", key.as_slice(), prefix]),
@@ -123,6 +129,8 @@ impl Note {
         let (is_complete, pairs) = match words[..] {
             [CAPABILITY, b"scan-begins"] => return Some(Note::ScanBegins),
             [CAPABILITY, b"scan-ends"] => return Some(Note::ScanEnds),
+            [CAPABILITY, b"group-begins"] => return Some(Note::GroupBegins),
+            [CAPABILITY, b"group-ends"] => return Some(Note::GroupEnds),
             [CAPABILITY, b"erasure"] => return Some(Note::Erasure),
             [CAPABILITY, b"omission"] => return Some(Note::Omission),
             [CAPABILITY, b"item", key, prefix] => {

@@ -59,8 +59,7 @@ pub(super) fn is_replayed(input: &CoreInput) -> bool {
 /// Whether it is a batch: all cores get it, and replay it at one place in the request order.
 fn is_ordered(input: &CoreInput) -> bool {
     match input {
-        CoreInput::Stream(StreamInput::Cut { is_shared, .. }) => *is_shared,
-        CoreInput::Stream(_) => false,
+        CoreInput::Stream(input) => matches!(input, StreamInput::Cut { .. }),
         _ => true,
     }
 }

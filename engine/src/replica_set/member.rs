@@ -167,6 +167,12 @@ impl Member {
         matches!(self.role, Role::Standalone | Role::Leader)
     }
 
+    /// Whether every core has begun the term, and this one has not seen its end. Also true for a
+    /// standalone server.
+    pub(crate) fn leads_on_all_cores(&self) -> bool {
+        matches!(self.role, Role::Standalone | Role::Leader | Role::Draining)
+    }
+
     /// Whether another server decides which keys exist, so that this one must neither evict nor
     /// enforce quotas.
     pub(crate) fn is_replica(&self, settings: &Settings) -> bool {

@@ -371,12 +371,6 @@ impl<K: Kernel> Core<K> {
         self.timers.expiry_ms = expiry_ms;
         if others_due <= now
             || self.clients.has_work()
-            || self.replication.has_work(
-                self.id,
-                &self.executor.effects,
-                &self.executor.journal,
-                &mut self.mesh,
-            )
             || self.has_index_work()
             || self.has_quota_work()
             || self.executor.shard.has_ledger_work() && self.may_reclaim_memory(Reclaim::Evict)
@@ -384,6 +378,10 @@ impl<K: Kernel> Core<K> {
             return Wait::Poll;
         }
         let mut until_ns = others_due.since(now);
+        let (effects, wal) = (&self.executor.effects, &self.executor.journal);
+        if let Some(due) = self.replication.due(self.id, effects, wal, &mut self.mesh) {
+            until_ns = until_ns.min(due.since(now));
+        }
         if expiry_ms <= self.now_ms() + 2 * PERIODIC_TICK_NS / 1_000_000 && self.may_expire_keys() {
             // Sleep until the expiry millisecond starts. Waking earlier would find nothing due and
             // spin.

@@ -19,6 +19,8 @@ pub enum Cut {
     Snapshot(u64),
     /// The scans of a full sync begin, and so does its replica's stream.
     FullSync(SyncPlan),
+    /// The writes so far may enter the stream of Redis-protocol replicas.
+    Fence,
 }
 
 impl<K: Kernel> Core<K> {
@@ -38,6 +40,7 @@ impl<K: Kernel> Core<K> {
             // This WAL may be closed already, and then needs no cut.
             Cut::Wal(_) if self.is_draining() => self.executor.journal.skip_cut(),
             Cut::Wal(cut) => self.executor.journal.place_cut(self.id, &cut),
+            Cut::Fence => self.with_psync(|psync| psync.place_fence()),
             // A shutdown has aborted a script, which leaves the shard unusable.
             _ if !self.transfer.is_available() => {}
             Cut::Snapshot(number) => self.place_snapshot_cut(number),
@@ -56,12 +59,14 @@ impl<K: Kernel> Core<K> {
 
     /// Sets whether this core's WAL needs cuts. Call when the policy or the core's state changes.
     pub(crate) fn update_wal_order(&mut self) {
-        let is_standalone_wal = self.wal.exists() && !self.member.is_member();
-        // A cut takes every core, so they must all have an open WAL.
-        let is_serving = !self.is_loading() && !self.is_draining();
+        // A cut takes every core, so they must all have an open WAL, or have begun the term.
+        let is_serving = self.wal.exists()
+            && self.member.leads_on_all_cores()
+            && !self.is_loading()
+            && !self.is_draining();
         let wal = &mut self.executor.journal;
         let may_reorder =
             self.placement.core_count() > 1 && wal.durability_policy().replies_before_sync();
-        wal.set_ordered(is_standalone_wal && is_serving && may_reorder);
+        wal.set_ordered(is_serving && may_reorder);
     }
 }

@@ -99,15 +99,13 @@ pub enum CoreInput {
 /// What a follower replays.
 #[derive(Debug)]
 pub enum StreamInput {
-    /// This core's part of a cut.
+    /// This core's part of a cut. Every core gets one, and they replay it at one place in the
+    /// request order. Otherwise a core could show a later cut before another shows this one.
     Cut {
         /// The payloads that include any of its partitions.
         payloads: Vec<Arc<StreamPayload>>,
         /// The [`StreamPosition::sequence`] after the cut.
         sequence: u64,
-        /// The cut concerns several cores. Every core then gets it, and they must replay it at one
-        /// place in the request order.
-        is_shared: bool,
     },
     /// A full sync is about to request these partitions, which follow those that have arrived.
     /// Their sections will come in order, and include all earlier cuts.

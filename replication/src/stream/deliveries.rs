@@ -69,19 +69,13 @@ impl Deliveries {
             slots.start / slots_per_partition < owned.end
                 && owned.start < slots.end / slots_per_partition
         };
-        let is_concerned = |owned: &Range<u16>| cut.iter().any(|each| overlaps(each, owned));
-        let concerned = partitions.iter().filter(|owned| is_concerned(owned));
-        let is_shared = concerned.count() > 1;
         for (core, owned) in (0..).zip(partitions) {
-            if is_shared || is_concerned(owned) {
-                let own = cut.iter().filter(|each| overlaps(each, owned));
-                let input = StreamInput::Cut {
-                    payloads: own.cloned().collect(),
-                    sequence,
-                    is_shared,
-                };
-                self.deliver(core, input, after);
-            }
+            let own = cut.iter().filter(|each| overlaps(each, owned));
+            let input = StreamInput::Cut {
+                payloads: own.cloned().collect(),
+                sequence,
+            };
+            self.deliver(core, input, after);
         }
     }
 

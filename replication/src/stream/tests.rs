@@ -77,17 +77,12 @@ fn drain(source: &Stream, lane: usize) -> Vec<StreamPayload> {
     queue.try_iter().filter_map(copy).collect()
 }
 
-/// The leader's cores in each cut, and whether the cut is shared.
-fn cuts(inputs: &flume::Receiver<CoreInput>) -> Vec<(Vec<u16>, bool)> {
+/// The leader's cores in this core's part of each cut.
+fn cuts(inputs: &flume::Receiver<CoreInput>) -> Vec<Vec<u16>> {
     let cut = |input| match input {
-        CoreInput::Stream(StreamInput::Cut {
-            payloads,
-            is_shared,
-            ..
-        }) => Some((
-            payloads.iter().map(|each| each.payload.core).collect(),
-            is_shared,
-        )),
+        CoreInput::Stream(StreamInput::Cut { payloads, .. }) => {
+            Some(payloads.iter().map(|each| each.payload.core).collect())
+        }
         _ => None,
     };
     inputs.try_iter().filter_map(cut).collect()
@@ -118,11 +113,12 @@ fn lanes_may_overtake_each_other_but_cuts_arrive_whole_and_in_order() {
     for each in drain(&source, 0) {
         follower.receive(TICKET, 0, each).unwrap();
     }
-    assert_eq!(cuts(&inputs[0]), [(vec![1], false), (vec![0], true)]);
-    assert_eq!(cuts(&inputs[1]), [(vec![5], true), (vec![4], false)]);
+    assert_eq!(cuts(&inputs[0]), [vec![1], vec![0], vec![]]);
+    assert_eq!(cuts(&inputs[1]), [vec![], vec![5], vec![4]]);
     assert_eq!(follower.position(), source.position());
-    follower.note_applied(0, 2);
-    assert_eq!(follower.holding().applied, 1, "core 1 has applied nothing");
+    follower.note_applied(0, 3);
+    follower.note_applied(1, 1);
+    assert_eq!(follower.holding().applied, 1, "core 1 has applied one cut");
     follower.note_applied(1, 2);
     assert_eq!(follower.holding().applied, 4);
 }

@@ -8,6 +8,9 @@
 //! A cut follows a write within [`CUT_AGE_NS`], and needs no sync. Only a
 //! [durability barrier](super::barrier) with a cut of its own commits the writes before it.
 //!
+//! The leader of a replica set uses only such barriers, and logs no cut. The writes between two of
+//! them reach a follower together, so its reads and a failover keep the order too.
+//!
 //! [`Body::Cut`]: shards::wal::Body::Cut
 
 use base::slot_map::{CoreId, SlotMap};

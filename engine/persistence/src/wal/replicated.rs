@@ -31,6 +31,15 @@ const SEND_AGE_NS: u64 = 3_000_000;
 /// The same in an asynchronous group, where a failover loses what has not been sent.
 const STREAM_AGE_NS: u64 = 1_000_000;
 
+/// How long entries stay on their core if no reply waits for them.
+pub(super) fn send_age_ns(is_streamed: bool) -> u64 {
+    if is_streamed {
+        STREAM_AGE_NS
+    } else {
+        SEND_AGE_NS
+    }
+}
+
 /// Splits a payload into its entries and the `hll-sparse-max-bytes` that they ran with, which
 /// determines their result.
 pub(crate) fn split_payload(payload: &Payload) -> Option<(&[u8], usize)> {
@@ -247,14 +256,15 @@ impl ReplicatedLog {
         };
         self.committed = Lsn(term.base.0 + lsn.0);
         self.counts.syncs += 1;
-        buffer.note_synced(self.committed);
-        while let Some(&(_, bytes)) = self
-            .in_flight
-            .front()
-            .filter(|(last, _)| *last <= self.committed)
-        {
+        let committed = self.committed;
+        buffer.note_synced(committed);
+        self.release_in_flight(|last| last <= committed);
+    }
+
+    /// Stops counting the oldest payloads, as long as `is_done` holds for their last LSN.
+    fn release_in_flight(&mut self, is_done: impl Fn(Lsn) -> bool) {
+        while let Some((_, bytes)) = self.in_flight.pop_front_if(|(last, _)| is_done(*last)) {
             self.in_flight_bytes -= bytes;
-            self.in_flight.pop_front();
         }
     }
 
@@ -304,15 +314,16 @@ impl ReplicatedLog {
             .waiting_since()
             .filter(|_| self.in_flight_bytes < IN_FLIGHT_BYTES_MAX)?;
         let is_urgent = buffer.requested() > buffer.taken() || buffer.waiting_bytes() >= SEND_BYTES;
-        let age_ns = match self.streamed {
-            Some(_) => STREAM_AGE_NS,
-            None => SEND_AGE_NS,
-        };
+        let age_ns = send_age_ns(self.streamed.is_some());
         Some(MonotonicNs(if is_urgent { 0 } else { since.0 + age_ns }))
     }
 
     /// Sends the entries and barriers that are due.
     pub(super) fn flush(&mut self, buffer: &mut WalBuffer, now: MonotonicNs) {
+        if self.streamed.is_some() {
+            // The stream holds a payload back until its barrier, which a long script can delay.
+            self.release_in_flight(|last| buffer.has_committed_parts_before(Lsn(last.0 + 1)));
+        }
         if self.send_due(buffer).is_some_and(|due| due <= now) {
             // Payloads in flight may be waiting for the barrier, so the limit does not apply before
             // it.
@@ -350,6 +361,11 @@ impl ReplicatedLog {
             }
             self.count(&payload);
             let barrier = buffer.barrier_for(frame.first).unwrap_or(0);
+            // The stream passes a payload on at once, unless a barrier holds it or an earlier one.
+            if self.streamed.is_none() || barrier > 0 || !self.in_flight.is_empty() {
+                self.in_flight.push_back((frame.last(), frame.bytes.len()));
+                self.in_flight_bytes += frame.bytes.len();
+            }
             if let Some(streamed) = &mut self.streamed {
                 let last_lsn = payload.last_lsn;
                 streamed.stream.append(term, payload, barrier);
@@ -357,8 +373,6 @@ impl ReplicatedLog {
                     streamed.define(&self.handle, self.core, term, &frame, last_lsn);
                 }
             } else {
-                self.in_flight.push_back((frame.last(), frame.bytes.len()));
-                self.in_flight_bytes += frame.bytes.len();
                 let request = Request::Append {
                     term,
                     payload,

@@ -2,7 +2,7 @@
 
 use super::disk_space::DiskSpace;
 use super::journal::JournalClient;
-use super::replicated::ReplicatedLog;
+use super::replicated::{ReplicatedLog, send_age_ns};
 use super::writer::{Identity, LogCounts, Writer};
 use crate::commit::CommitLog;
 use crate::data_dir::DataDir;
@@ -53,7 +53,7 @@ impl Wal {
         shard.note_expired(true);
         wal_buffer.open(clock_floor_ms);
         if let Some(handle) = cx.server.raft() {
-            wal_buffer.set_barrier_framing(true);
+            wal_buffer.set_barrier_framing(send_age_ns(handle.stream().is_some()));
             wal_buffer.set_follower(true);
             self.replicated = Some(ReplicatedLog::new(
                 handle.clone(),

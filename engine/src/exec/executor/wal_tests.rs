@@ -546,7 +546,7 @@ proptest! {
 #[test]
 fn barrier_framing_separates_the_entries_that_need_a_barrier() {
     let mut executor = executor("periodic:40");
-    executor.journal.set_barrier_framing(true);
+    executor.journal.set_barrier_framing(0);
     for number in 0..2 {
         run(&mut executor, 0, "SET a 1", CLOCK);
         let txn = TxnId {

@@ -33,6 +33,8 @@ pub(crate) enum Action {
     Close(ConnId),
     /// Call [`Context::begin_full_sync`] on every core, at one point of the request order.
     Cut(SyncPlan),
+    /// Call [`Context::place_fence`] in the same way.
+    Fence,
     /// Deliver a message from this sender again once the shard is back.
     Defer(CoreId, Message),
     /// Update the reply of a `WAIT`, and send it now if enough replicas have the writes.
@@ -102,7 +104,18 @@ impl<K: Kernel, C: Connections> Context<'_, K, C> {
             self.handle_events();
             self.empty_outbox();
         }
+        if let Some(coordinator) = &mut self.state.coordinator
+            && coordinator.begin_fence()
+        {
+            self.actions.push(Action::Fence);
+        }
         self.feed_replicas();
+    }
+
+    /// Call when all requests before the fence, and no later ones, have executed on this shard.
+    pub(crate) fn place_fence(&mut self) {
+        debug_assert!(!self.is_shard_transferred, "a cut waits for the shard");
+        self.effects.push(Piece::Fenced);
     }
 
     /// The periodic tick, after the coordinator's.
@@ -285,7 +298,6 @@ impl<K: Kernel, C: Connections> Context<'_, K, C> {
                 );
             }
             Message::Taken(number, bytes) => self.on_fragment_written(number, bytes),
-            Message::Mark(handle) => self.effects.push(Piece::Mark(from, handle)),
             Message::Reached {
                 ticket: handle,
                 replicas,
@@ -300,7 +312,6 @@ impl<K: Kernel, C: Connections> Context<'_, K, C> {
             Message::Located(handle, offset) => {
                 self.actions.push(Action::ReportOffset(handle, offset));
             }
-            Message::Fence => self.effects.push(Piece::Fenced),
             Message::Drain(number) => {
                 self.state.drain = Some(Drain {
                     number,
@@ -373,9 +384,6 @@ impl<K: Kernel, C: Connections> Context<'_, K, C> {
     pub(crate) fn wait_for_replicas(&mut self, handle: ReplyHandle, replicas: u64) {
         self.state.waiting.push(handle);
         self.send_publications();
-        for core in self.placement.cores() {
-            self.send(core, Message::Mark(handle));
-        }
         self.send(COORDINATOR_CORE, Message::Wait(handle, replicas));
     }
 

@@ -1,13 +1,14 @@
 //! Merges the writes of all cores into one replication stream and schedules full syncs, one at a
 //! time. Runs on core 0.
 //!
-//! Writes are ordered per core. A cross-shard write, a command on the whole keyspace and the cut of
-//! a full sync are barriers: each is handled once all its cores have reached it. The [`History`]
-//! allows partial resynchronization. Outgoing messages are queued per core, up to each replica's
-//! output limit.
+//! Writes are ordered per core. A cross-shard write, a command on the whole keyspace, a fence and
+//! the cut of a full sync are barriers: each is handled once all its cores have reached it. Writes
+//! wait in an [`Interval`] for the next barrier of all cores. The [`History`] allows partial
+//! resynchronization. Outgoing messages are queued per core, up to each replica's output limit.
 
 mod failover;
 mod fence;
+mod interval;
 mod node_streams;
 mod parts;
 mod roles;
@@ -23,6 +24,7 @@ use base::request::{ReplyHandle, TxnId};
 use base::slot_map::CoreId;
 use failover::Failover;
 use fence::{AfterFence, Fences};
+use interval::Interval;
 use netio::MonotonicNs;
 use node_streams::NodeStream;
 use roles::Demotion;
@@ -35,7 +37,7 @@ use std::sync::Arc;
 /// Maximum number of replicas, including those queued for a full sync.
 const REPLICAS_MAX: usize = 32;
 
-/// Maximum bytes queued at a barrier while other cores have yet to reach it.
+/// Maximum bytes that wait for a core to reach a barrier, unless more may wait for a replica.
 const BEHIND_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 const GETACK: &[&[u8]] = &[b"REPLCONF", b"GETACK", b"*"];
@@ -156,6 +158,8 @@ enum Barrier {
     Command(TxnId),
     /// The cut of the full sync with this number.
     Cut(u64),
+    /// The fence in flight.
+    Fence,
 }
 
 /// The full sync in progress.
@@ -174,14 +178,12 @@ struct Sync {
 struct Waiter {
     client_core: CoreId,
     handle: ReplyHandle,
-    /// Cores whose [`Piece::Mark`] has not arrived.
-    unmarked: u16,
-    /// The required number of replicas, once known.
-    wanted: Option<u64>,
+    /// The required number of replicas.
+    wanted: u64,
     /// The replica count last reported to the client's core.
     reported: u64,
-    /// The offset that replicas must acknowledge. Set when all marks have arrived.
-    offset: u64,
+    /// The offset that replicas must acknowledge. `None` until its fence is complete.
+    offset: Option<u64>,
 }
 
 /// The replication stream and its replicas.
@@ -197,7 +199,8 @@ pub(super) struct Coordinator {
     relayed: Option<History>,
     /// Stream bytes not yet in the backlog or the outbox.
     unflushed: Vec<u8>,
-    /// The stream's selected database. `None` forces a `SELECT`, which a new replica needs.
+    interval: Interval,
+    /// The selected database after `interval`. `None` forces a `SELECT`, which a new replica needs.
     db: Option<Db>,
     /// The definitions that the stream has carried. `None` until a replica that uses notes
     /// connects.
@@ -209,6 +212,9 @@ pub(super) struct Coordinator {
     failover: Option<Failover>,
     events: Vec<Event>,
     inboxes: Vec<Inbox>,
+    /// At least the size of the largest piece that waits for a barrier. One value may exceed the
+    /// limit on those.
+    largest_piece_bytes: usize,
     /// The number of cores that have reached each barrier.
     arrived: HashMap<Barrier, u16>,
     followers: Vec<ReplicaStatus>,
@@ -242,6 +248,7 @@ impl Coordinator {
             own: History::new(id, 0),
             relayed: None,
             unflushed: Vec::new(),
+            interval: Interval::default(),
             db: None,
             definitions: None,
             has_omission: false,
@@ -250,6 +257,7 @@ impl Coordinator {
             failover: None,
             events: Vec::new(),
             inboxes: (0..core_count).map(|_| Inbox::default()).collect(),
+            largest_piece_bytes: 0,
             arrived: HashMap::new(),
             followers: Vec::new(),
             sync: None,
@@ -272,18 +280,23 @@ impl Coordinator {
         self.limits = limits;
     }
 
-    /// Whether the next event-loop iteration has work even without a new message.
+    /// Whether something has yet to be sent, also if it waits for a fence.
     #[inline]
     pub(super) fn has_work(&self) -> bool {
-        !self.unflushed.is_empty() || self.needs_getack || self.outbox.len > 0
+        let held = self.unflushed.len() | self.interval.len() | self.outbox.len;
+        held != 0 || self.needs_getack || self.fences.is_active()
     }
 
-    /// Like [`Coordinator::has_work`], without the messages for cores that cannot take them.
-    pub(super) fn can_progress(&self, mut can_send_to: impl FnMut(CoreId) -> bool) -> bool {
+    /// When that work can go on even without a new message.
+    #[inline(never)]
+    pub(super) fn due(&self, mut can_send_to: impl FnMut(CoreId) -> bool) -> Option<MonotonicNs> {
         let mut queues = (0..).map(CoreId).zip(&self.outbox.queues);
         let has_sendable = self.outbox.len > 0
             && queues.any(|(core, queue)| !queue.is_empty() && can_send_to(core));
-        !self.unflushed.is_empty() || self.needs_getack || has_sendable
+        if !self.unflushed.is_empty() || self.needs_getack || has_sendable {
+            return Some(MonotonicNs(0));
+        }
+        self.fence_due()
     }
 
     /// Whether [`Coordinator::poll`] has work. If not, this only advances the clock.
@@ -309,12 +322,11 @@ impl Coordinator {
     /// The replication status.
     pub(super) fn status(&self) -> PrimaryStatus {
         let history = self.relayed.as_ref().unwrap_or(&self.own);
+        // Clients compare offsets to see whether a replica has their writes.
+        let own_offset = self.end_offset() + self.interval.len() as u64;
         PrimaryStatus {
             id: history.id().to_owned(),
-            offset: self
-                .relayed
-                .as_ref()
-                .map_or(self.end_offset(), History::offset),
+            offset: self.relayed.as_ref().map_or(own_offset, History::offset),
             is_kept: self.on || self.relayed.is_some(),
             kept_bytes: history.backlog_bytes() as u64,
             followers: self.followers.clone(),
@@ -325,12 +337,16 @@ impl Coordinator {
 
     /// Memory used by queued writes and the backlog.
     pub(super) fn memory_bytes(&self) -> usize {
-        let behind: usize = self.inboxes.iter().map(|inbox| inbox.bytes).sum();
-        behind
+        self.behind_bytes()
             + self.unflushed.capacity()
             + self.fences.publication_bytes()
             + self.own.memory_bytes()
             + self.relayed.as_ref().map_or(0, History::memory_bytes)
+    }
+
+    /// The size of the writes that wait for a barrier.
+    fn behind_bytes(&self) -> usize {
+        self.interval.len() + self.inboxes.iter().map(|inbox| inbox.bytes).sum::<usize>()
     }
 
     /// Pops the oldest message for a core.
@@ -503,15 +519,14 @@ impl Coordinator {
 
     /// Registers a `WAIT`.
     pub(super) fn on_wait(&mut self, client_core: CoreId, handle: ReplyHandle, replicas: u64) {
-        let covers_publications = self.fences.publication_bytes() > 0;
-        let waiter = self.waiter(client_core, handle);
-        waiter.wanted = Some(replicas);
-        if covers_publications {
-            // They enter the stream only after their fence, so one more mark must follow them.
-            waiter.unmarked += 1;
-            self.after_fence(AfterFence::Mark(client_core, handle));
-        }
-        self.answer_waiters();
+        self.waiters.push(Waiter {
+            client_core,
+            handle,
+            wanted: replicas,
+            reported: 0,
+            offset: None,
+        });
+        self.after_fence(AfterFence::Wait(client_core, handle));
     }
 
     /// Cancels a `WAIT`.
@@ -520,42 +535,28 @@ impl Coordinator {
             .retain(|waiter| (waiter.client_core, waiter.handle) != (client_core, handle));
     }
 
-    fn waiter(&mut self, client_core: CoreId, handle: ReplyHandle) -> &mut Waiter {
-        let found = self
-            .waiters
-            .iter()
-            .position(|waiter| (waiter.client_core, waiter.handle) == (client_core, handle));
-        let index = found.unwrap_or_else(|| {
-            self.waiters.push(Waiter {
-                client_core,
-                handle,
-                unmarked: self.core_count,
-                wanted: None,
-                reported: 0,
-                offset: 0,
-            });
-            self.waiters.len() - 1
-        });
-        &mut self.waiters[index]
-    }
-
     /// Merges a core's pieces into the stream.
     pub(super) fn on_pieces(&mut self, from: CoreId, pieces: Vec<Piece>) {
         let inbox = &mut self.inboxes[usize::from(from.0)];
         inbox.bytes += pieces.iter().map(Piece::bytes).sum::<usize>();
+        let largest = pieces.iter().map(Piece::bytes).max().unwrap_or(0);
+        self.largest_piece_bytes = self.largest_piece_bytes.max(largest);
         inbox.pieces.extend(pieces);
         // Draining one inbox may complete a barrier and unblock earlier ones.
         while (0..self.inboxes.len()).any(|index| self.drain_inbox(index))
             || self.append_entangled_parts()
         {}
-        if self.inboxes.iter().map(|inbox| inbox.bytes).sum::<usize>() > BEHIND_BYTES_MAX {
+        let bytes_max = BEHIND_BYTES_MAX.max(self.limits.waiting_bytes_max);
+        if self.behind_bytes().saturating_sub(self.largest_piece_bytes) > bytes_max {
             self.abort_stream("a core is too far behind the others");
         }
+        self.largest_piece_bytes = self.largest_piece_bytes.min(self.behind_bytes());
     }
 
     /// Processes one core's pieces until its inbox is empty or at a barrier. Returns whether there
     /// were any.
     fn drain_inbox(&mut self, index: usize) -> bool {
+        let core = CoreId(index as u16);
         let mut any = false;
         while self.inboxes[index].behind.is_none() {
             if let Some(Piece::Part(..)) = self.inboxes[index].pieces.front() {
@@ -571,19 +572,24 @@ impl Coordinator {
             any = true;
             self.inboxes[index].bytes -= piece.bytes();
             match piece {
-                Piece::Commands(chunk) => self.append(Some(CoreId(index as u16)), &chunk),
+                Piece::Commands(chunk) => {
+                    self.hold(core, &chunk);
+                    self.append_to_nodes(Some(core), &chunk);
+                }
                 Piece::Everywhere {
                     joint: None,
                     swaps,
                     chunk,
-                } => self.append_global(swaps, &chunk),
+                } => self.append_global(core, swaps, &chunk),
                 Piece::Everywhere {
                     joint: Some(txn),
                     swaps,
                     chunk,
                 } => {
                     if self.reach_barrier(index, Barrier::Command(txn)) {
-                        self.append_global(swaps, &chunk);
+                        self.append_global(core, swaps, &chunk);
+                        // Every core has just run it, so this is a cut too.
+                        self.close_interval();
                     }
                 }
                 Piece::Part(..) => unreachable!("a part leaves its inbox with the others"),
@@ -597,8 +603,11 @@ impl Coordinator {
                     self.has_omission = true;
                     self.put_note(&Note::Omission);
                 }
-                Piece::Mark(client_core, handle) => self.mark(client_core, handle),
-                Piece::Fenced => self.on_fenced(),
+                Piece::Fenced => {
+                    if self.reach_barrier(index, Barrier::Fence) {
+                        self.finish_fence();
+                    }
+                }
                 Piece::Prepared(number) => self.note_prepared(number),
                 Piece::Walked(number) => self.note_scanned(number),
                 Piece::Failed(number, why) => self.fail_sync(number, why),
@@ -608,7 +617,8 @@ impl Coordinator {
         any
     }
 
-    /// Records that a core has reached a barrier. The last core releases it, and gets `true`.
+    /// Records that a core has reached a barrier. The last core releases it and the writes before
+    /// it, and gets `true`.
     fn reach_barrier(&mut self, index: usize, barrier: Barrier) -> bool {
         self.inboxes[index].behind = Some(barrier);
         let arrived = self.arrived.entry(barrier).or_default();
@@ -621,10 +631,12 @@ impl Coordinator {
             .iter_mut()
             .filter(|inbox| inbox.behind == Some(barrier))
             .for_each(|inbox| inbox.behind = None);
+        self.close_interval();
         true
     }
 
-    fn append_global(&mut self, swaps: bool, chunk: &Chunk) {
+    /// Adds a command that concerns the replicas of every per-core port.
+    fn append_global(&mut self, from: CoreId, swaps: bool, chunk: &Chunk) {
         let is_receiving = |follower: &ReplicaStatus, sync: &Sync| {
             follower.id == sync.to && follower.is_streaming()
         };
@@ -637,27 +649,41 @@ impl Coordinator {
         {
             self.fail_sync(sync.number, "SWAPDB during full sync");
         }
-        self.append(None, chunk);
+        self.hold(from, chunk);
+        self.append_to_nodes(None, chunk);
     }
 
-    /// Adds the writes of one core, or with `None` a command that concerns them all.
-    fn append(&mut self, from: Option<CoreId>, chunk: &Chunk) {
-        if self.on {
-            put_chunk(chunk, &mut self.db, &mut self.unflushed);
-            self.append_to_nodes(from, chunk);
+    /// Adds a core's writes to the interval.
+    fn hold(&mut self, from: CoreId, chunk: &Chunk) {
+        if !self.on || chunk.bytes.is_empty() {
+            return;
         }
+        // The order of the only core needs no cuts.
+        if self.core_count == 1 {
+            return put_chunk(chunk, &mut self.db, &mut self.unflushed);
+        }
+        let mut select = Vec::new();
+        put_select(chunk, &mut self.db, &mut select);
+        self.interval.push(from, &select);
+        self.interval.push(from, &chunk.bytes);
+    }
+
+    /// Call when every core has passed on its writes up to one point of the request order.
+    fn close_interval(&mut self) {
+        std::mem::take(&mut self.interval).close(self.sends_notes(), &mut self.unflushed);
     }
 
     fn end_offset(&self) -> u64 {
         self.own.offset() + self.unflushed.len() as u64
     }
 
-    fn mark(&mut self, client_core: CoreId, handle: ReplyHandle) {
-        let end_offset = self.end_offset();
-        let waiter = self.waiter(client_core, handle);
-        waiter.unmarked = waiter.unmarked.saturating_sub(1);
-        if waiter.unmarked == 0 {
-            waiter.offset = end_offset;
+    /// Makes a `WAIT` wait for the stream so far, unless it was cancelled.
+    fn set_wait_offset(&mut self, client_core: CoreId, handle: ReplyHandle) {
+        let offset = self.end_offset();
+        let is_it =
+            |waiter: &&mut Waiter| (waiter.client_core, waiter.handle) == (client_core, handle);
+        if let Some(waiter) = self.waiters.iter_mut().find(is_it) {
+            waiter.offset = Some(offset);
             self.needs_getack = true;
             self.answer_waiters();
         }
@@ -673,14 +699,13 @@ impl Coordinator {
             ..
         } = self;
         waiters.retain_mut(|waiter| {
-            let Some(wanted) = waiter.wanted.filter(|_| waiter.unmarked == 0) else {
+            let Some(offset) = waiter.offset else {
                 return true;
             };
-            let has_it = |follower: &&ReplicaStatus| {
-                follower.is_complete() && follower.acked >= waiter.offset
-            };
+            let has_it =
+                |follower: &&ReplicaStatus| follower.is_complete() && follower.acked >= offset;
             let replicas = followers.iter().filter(has_it).count() as u64;
-            let is_enough = replicas >= wanted;
+            let is_enough = replicas >= waiter.wanted;
             if is_enough || replicas != waiter.reported {
                 waiter.reported = replicas;
                 outbox.push(
@@ -829,6 +854,7 @@ impl Coordinator {
     fn turn_off(&mut self) {
         self.on = false;
         self.unflushed.clear();
+        self.interval = Interval::default();
         self.own = History::new(self.own.id().to_owned(), self.own.offset());
         self.definitions = None;
         self.has_omission = false;
@@ -942,12 +968,16 @@ impl Coordinator {
 
 /// Appends commands to a stream whose selected database is `db`.
 fn put_chunk(chunk: &Chunk, db: &mut Option<Db>, stream: &mut Vec<u8>) {
-    if *db != Some(chunk.first) {
+    put_select(chunk, db, stream);
+    stream.extend_from_slice(&chunk.bytes);
+}
+
+/// Appends the `SELECT` that a chunk needs, if any, and sets `db` to the database after the chunk.
+fn put_select(chunk: &Chunk, db: &mut Option<Db>, stream: &mut Vec<u8>) {
+    if db.replace(chunk.last) != Some(chunk.first) {
         let number = Digits::of_u64(chunk.first.0.into());
         put_array(&[b"SELECT", number.as_bytes()], stream);
     }
-    stream.extend_from_slice(&chunk.bytes);
-    *db = Some(chunk.last);
 }
 
 /// The messages for each core. Every iteration tests their total.

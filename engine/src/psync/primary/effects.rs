@@ -9,8 +9,7 @@
 
 use crate::psync::notes::Note;
 use base::mesh::core_set::CoreSet;
-use base::request::{DbKey, Job, ReplyHandle, TxnId};
-use base::slot_map::CoreId;
+use base::request::{DbKey, Job, TxnId};
 use shards::change_index::is_index;
 use shards::command::changes::key_of;
 use shards::command::changes::{ChangeRecord, Effect};
@@ -40,9 +39,7 @@ pub enum Piece {
         /// The command.
         chunk: Chunk,
     },
-    /// A `WAIT` marker: all earlier writes of this core precede it.
-    Mark(CoreId, ReplyHandle),
-    /// The reply to a fence: all earlier writes of this core precede it.
+    /// The place of a fence among this core's writes.
     Fenced,
     /// This core records all writes from here on, for the full sync with this number.
     Prepared(u64),

@@ -79,10 +79,7 @@ pub enum Message {
     /// To the core that sent fragments: this many bytes were written out.
     Taken(u64, usize),
 
-    /// To every core, from a core whose client is in `WAIT`: queue a marker after all earlier
-    /// writes.
-    Mark(ReplyHandle),
-    /// From the coordinator to that core: the number of replicas that have those writes.
+    /// The answer to a [`Message::Wait`]: the number of replicas that have the earlier writes.
     Reached {
         /// The client's reply handle.
         ticket: ReplyHandle,
@@ -99,9 +96,7 @@ pub enum Message {
 
     /// To the coordinator: encoded `PUBLISH` commands.
     Publish(Vec<u8>),
-    /// From the coordinator to every core: queue a marker after all earlier writes.
-    Fence,
-    /// Record writes, although no full sync is in progress.
+    /// From the coordinator to every core: record writes, although no full sync is in progress.
     Record,
     /// Reply with [`Message::Drained`] once writes are refused and the admitted ones have finished.
     Drain(u64),

@@ -148,24 +148,28 @@ impl Replication {
                 .is_some_and(|coordinator| coordinator.needs_poll(now))
     }
 
-    /// Whether the next iteration has replication work.
+    /// When there is replication work even without a new message.
     #[inline]
-    pub(crate) fn has_work(
+    pub(crate) fn due(
         &self,
         me: CoreId,
         effects: &Effects,
         wal: &WalBuffer,
         queues: &mut impl Queues,
-    ) -> bool {
+    ) -> Option<MonotonicNs> {
         // Without capacity, this core is woken when there is some again.
         let mut can_send_to = |core| core == me || queues.has_capacity(core);
         let has_unsent = !effects.is_empty() || !self.publications.is_empty();
-        (has_unsent && can_send_to(COORDINATOR_CORE))
+        if (has_unsent && can_send_to(COORDINATOR_CORE))
             || self.has_committed_message(wal)
             || self.full_sync.as_ref().is_some_and(FullSync::has_work)
-            || self.coordinator.as_ref().is_some_and(|coordinator| {
-                coordinator.has_work() && coordinator.can_progress(can_send_to)
-            })
+        {
+            return Some(MonotonicNs(0));
+        }
+        let coordinator = self.coordinator.as_ref();
+        coordinator
+            .filter(|coordinator| coordinator.has_work())?
+            .due(can_send_to)
     }
 
     #[inline]

@@ -87,6 +87,8 @@ pub(super) struct OffsetTracker {
     pub(super) position: StreamPosition,
     /// The selected database while a transaction is open.
     txn_db: Option<u32>,
+    /// That transaction began with [`Note::GroupBegins`], and includes those of the stream.
+    is_grouped: bool,
 }
 
 impl OffsetTracker {
@@ -94,6 +96,7 @@ impl OffsetTracker {
         OffsetTracker {
             position,
             txn_db: None,
+            is_grouped: false,
         }
     }
 
@@ -121,6 +124,7 @@ impl OffsetTracker {
                 db = selected;
                 verbatim
             }
+            CommandClass::Begin | CommandClass::End if self.is_grouped => Action::Nothing,
             CommandClass::Begin => {
                 self.txn_db = Some(db);
                 return Ok(verbatim);
@@ -142,11 +146,21 @@ impl OffsetTracker {
                 }
                 Some(Note::Erasure) => rewritten(vec![b"REPLCONF", b"erasure"]),
                 Some(Note::Omission) => Action::Omission,
-                Some(note) => {
+                Some(Note::GroupBegins) => {
+                    self.is_grouped = true;
+                    self.txn_db = Some(db);
+                    rewritten(vec![b"MULTI"])
+                }
+                Some(Note::GroupEnds) if std::mem::take(&mut self.is_grouped) => {
+                    self.txn_db = None;
+                    rewritten(vec![b"EXEC"])
+                }
+                Some(note @ (Note::ScanBegins | Note::ScanEnds)) => {
                     self.position.is_mid_scan = note == Note::ScanBegins;
                     Action::Nothing
                 }
-                None => Action::Nothing,
+                // A replica of release 0.3.0 may have handed over its position inside a group.
+                Some(Note::GroupEnds) | None => Action::Nothing,
             },
             CommandClass::Unusable(reason) => Action::Skip(reason),
         };

@@ -63,6 +63,7 @@ impl<K: Kernel> Core<K> {
             match action {
                 Action::Close(conn) => self.close(conn),
                 Action::Cut(plan) => self.send_cut(&Cut::FullSync(plan)),
+                Action::Fence => self.send_cut(&Cut::Fence),
                 Action::Defer(from, message) => self.transfer.defer_psync_message(from, message),
                 Action::ReportReplicas {
                     handle,

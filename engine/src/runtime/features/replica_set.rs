@@ -77,11 +77,15 @@ impl<K: Kernel> Core<K> {
             member!(self).publish_index();
             self.release_committed();
         }
+        let was_leading = self.member.leads_on_all_cores();
         while member!(self)
             .next_round()
             .is_some_and(|steps| steps.iter().all(|step| self.run_role_step(*step)))
         {
             member!(self).finish_round();
+        }
+        if self.member.leads_on_all_cores() != was_leading {
+            self.update_wal_order();
         }
         if let Some(total) = member!(self).offer_batches() {
             self.placement.cores().for_each(|core| {

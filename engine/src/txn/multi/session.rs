@@ -191,6 +191,7 @@ impl Clients {
         let has_room = executor.admit(Demand::Memory, now).is_ok();
         let has_quotas = executor.quotas.rule_writes();
         let settings = &executor.settings;
+        let is_from_primary = conn.modes.has(Modes::SOURCE);
         let multi = conn.multi.as_mut().expect("MULTI mode implies MULTI state");
         // It would run after the transaction's data commands, and so delete documents that were
         // written after it.
@@ -215,6 +216,9 @@ impl Clients {
             // Reads and deletions are still queued when memory is full, but the queue itself takes
             // memory.
             Some(OUT_OF_MEMORY)
+        } else if is_from_primary {
+            // The primary joins the writes of many clients, and has checked and bounded them.
+            None
         } else if bytes as u64
             > executor
                 .quotas

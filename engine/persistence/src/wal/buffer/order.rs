@@ -55,10 +55,16 @@ impl WalBuffer {
     pub(super) fn note_ordered_entry(&mut self) {
         self.order.awaits_entry = false;
         self.order.has_uncovered = true;
-        self.order
-            .cut_due
-            .get_or_insert(MonotonicNs(self.now.0 + CUT_AGE_NS));
+        if self.logs_cuts() {
+            let due = MonotonicNs(self.now.0 + CUT_AGE_NS);
+            self.order.cut_due.get_or_insert(due);
+        }
         self.cuts.open_at(self.last, self.now);
+    }
+
+    /// A replicated log needs no record of a cut, because its batches end at barriers.
+    fn logs_cuts(&self) -> bool {
+        !self.cuts.has_framing()
     }
 
     /// Whether only a barrier with a cut can commit the entries after the last barrier.
@@ -80,6 +86,9 @@ impl WalBuffer {
     /// Places a cut after the newest entry of `core`, and logs it if all other cores have placed
     /// it.
     pub fn place_cut(&mut self, core: CoreId, cut: &WalCut) {
+        if !self.logs_cuts() {
+            return;
+        }
         self.order.cut_due = None;
         // The cut covers its own entry, which therefore needs no further one.
         self.order.awaits_entry = false;

@@ -40,6 +40,8 @@ pub(super) struct Cuts {
 /// Barrier positions for a replicated log.
 #[derive(Debug, Default)]
 struct Framing {
+    /// How long entries that need a cut wait for its barrier.
+    cut_age_ns: u64,
     unreported: Vec<(u64, Lsn)>,
     /// For each barrier, the entries from its first part on. Dropped once they have been taken.
     spans: Vec<(u64, RangeInclusive<Lsn>)>,
@@ -50,6 +52,10 @@ impl Cuts {
     #[inline]
     pub(super) fn first(&self) -> Option<&(Lsn, MonotonicNs)> {
         self.covered.as_ref().or(self.uncovered.as_ref())
+    }
+
+    pub(super) fn has_framing(&self) -> bool {
+        self.framing.is_some()
     }
 
     /// Makes the entries from `lsn` on wait for the next barrier.
@@ -95,9 +101,14 @@ impl WalBuffer {
         self.cuts.first().is_some()
     }
 
+    /// Whether the parts before `end` are all committed.
+    pub(crate) fn has_committed_parts_before(&self, end: Lsn) -> bool {
+        self.cuts.first().is_none_or(|(first, _)| *first >= end)
+    }
+
     /// Requests a commit of the parts before `end`. Returns whether they are all committed.
     pub(crate) fn commit_parts_before(&mut self, end: Lsn) -> bool {
-        let is_done = self.cuts.first().is_none_or(|(first, _)| *first >= end);
+        let is_done = self.has_committed_parts_before(end);
         if !is_done {
             self.requested = self.requested.max(Lsn(end.0 - 1));
         }
@@ -117,10 +128,10 @@ impl WalBuffer {
     /// When the durability policy requires the next barrier; `None` if no part needs one.
     pub fn barrier_due(&self) -> Option<MonotonicNs> {
         let (_, since) = self.cuts.uncovered?;
-        let delay_ns = if self.cuts.framing.is_some() {
-            0
-        } else {
-            barrier_delay_ns(self.policy.levels())
+        let delay_ns = match &self.cuts.framing {
+            Some(framing) if self.needs_barrier_with_cut() => framing.cut_age_ns,
+            Some(_) => 0,
+            None => barrier_delay_ns(self.policy.levels()),
         };
         Some(MonotonicNs(since.0 + delay_ns))
     }
@@ -150,10 +161,10 @@ impl WalBuffer {
         self.cuts.covered = None;
     }
 
-    /// For a replicated log: starts barriers without delay, and ends frames at each barrier and
-    /// before the first part after it.
-    pub fn set_barrier_framing(&mut self, on: bool) {
-        self.cuts.framing = on.then(|| self.cuts.framing.take().unwrap_or_default());
+    /// For a replicated log: ends frames at each barrier and before the first part after it.
+    /// Barriers start without delay, except that one with a cut waits for `cut_age_ns`.
+    pub fn set_barrier_framing(&mut self, cut_age_ns: u64) {
+        self.cuts.framing.get_or_insert_default().cut_age_ns = cut_age_ns;
     }
 
     /// Whether [`WalBuffer::take_barriers`] would return any.

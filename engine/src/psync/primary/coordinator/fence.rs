@@ -1,20 +1,25 @@
 //! Orders something after the earlier writes of all cores.
 //!
-//! A *fence* asks every core to queue a marker behind its writes. One is in flight at a time, and
-//! whatever arrives meanwhile shares the next. A *drain* first waits until no core can write.
+//! A *fence* is a [cut](crate::txn::cut) at which every core queues a marker behind its writes. One
+//! is in flight at a time, and whatever arrives meanwhile shares the next. A *drain* first waits
+//! until no core can write.
 
 use super::Coordinator;
 use crate::psync::primary::{Message, PUBLICATION_BYTES_MAX};
 use base::request::ReplyHandle;
 use base::slot_map::CoreId;
+use netio::MonotonicNs;
+
+/// The least time between the fences that only writes need, because each wakes every core.
+const FENCE_PERIOD_NS: u64 = 1_000_000;
 
 /// What waits for a fence.
 #[derive(Debug)]
 pub(super) enum AfterFence {
     /// A replica's subscriber must find the writes that preceded a message, on whichever core.
     Publish(Vec<u8>),
-    /// Counts as one more mark of this `WAIT`.
-    Mark(CoreId, ReplyHandle),
+    /// The `WAIT` of this client.
+    Wait(CoreId, ReplyHandle),
     /// This client asks for the offset at which the stream has all earlier writes.
     Offset(CoreId, ReplyHandle),
     /// The promotion that this core requested, with the new replication ID.
@@ -25,11 +30,10 @@ pub(super) enum AfterFence {
 
 #[derive(Debug, Default)]
 pub(super) struct Fences {
-    /// What waits for the fence in flight.
-    current: Vec<AfterFence>,
+    /// What waits for the fence in flight, if there is one.
+    current: Option<Vec<AfterFence>>,
     next: Vec<AfterFence>,
-    /// Cores whose marker has not arrived.
-    unfenced: u16,
+    began: MonotonicNs,
     publication_bytes: usize,
     /// The number of the latest drain. Replies to earlier ones are ignored.
     drain_number: u64,
@@ -37,6 +41,11 @@ pub(super) struct Fences {
 }
 
 impl Fences {
+    #[inline]
+    pub(super) fn is_active(&self) -> bool {
+        self.current.is_some() || !self.next.is_empty()
+    }
+
     pub(super) fn publication_bytes(&self) -> usize {
         self.publication_bytes
     }
@@ -61,23 +70,33 @@ impl Coordinator {
 
     pub(super) fn after_fence(&mut self, task: AfterFence) {
         self.fences.next.push(task);
-        self.begin_fence();
     }
 
-    fn begin_fence(&mut self) {
-        if self.fences.unfenced == 0 && !self.fences.next.is_empty() {
-            self.fences.current = std::mem::take(&mut self.fences.next);
-            self.fences.unfenced = self.core_count;
-            self.send_all(|_| Message::Fence);
+    /// When the next fence must begin. `None` while one is in flight, or none is needed.
+    pub(super) fn fence_due(&self) -> Option<MonotonicNs> {
+        // The cut must not overtake a `Message::Record`.
+        if self.fences.current.is_some() || self.outbox.len > 0 {
+            None
+        } else if !self.fences.next.is_empty() {
+            Some(MonotonicNs(0))
+        } else {
+            (!self.interval.is_empty()).then(|| MonotonicNs(self.fences.began.0 + FENCE_PERIOD_NS))
         }
     }
 
-    pub(super) fn on_fenced(&mut self) {
-        self.fences.unfenced -= 1;
-        if self.fences.unfenced > 0 {
-            return;
+    /// Begins a fence if one is due. The caller must then send its cut.
+    pub(in crate::psync::primary) fn begin_fence(&mut self) -> bool {
+        let is_due = self.fence_due().is_some_and(|due| due <= self.now);
+        if is_due {
+            self.fences.current = Some(std::mem::take(&mut self.fences.next));
+            self.fences.began = self.now;
         }
-        for task in std::mem::take(&mut self.fences.current) {
+        is_due
+    }
+
+    /// Call when the stream has the writes of all cores before the fence.
+    pub(super) fn finish_fence(&mut self) {
+        for task in self.fences.current.take().expect("a fence is in flight") {
             match task {
                 AfterFence::Publish(commands) => {
                     self.fences.publication_bytes -= commands.len();
@@ -85,15 +104,7 @@ impl Coordinator {
                         self.unflushed.extend_from_slice(&commands);
                     }
                 }
-                AfterFence::Mark(client_core, handle) => {
-                    let is_waiting = self
-                        .waiters
-                        .iter()
-                        .any(|waiter| (waiter.client_core, waiter.handle) == (client_core, handle));
-                    if is_waiting {
-                        self.mark(client_core, handle);
-                    }
-                }
+                AfterFence::Wait(client_core, handle) => self.set_wait_offset(client_core, handle),
                 AfterFence::Offset(client_core, handle) => {
                     let offset = self.end_offset();
                     self.send(client_core, Message::Located(handle, offset));
@@ -104,7 +115,6 @@ impl Coordinator {
                 AfterFence::Drained(_) => self.await_successor(),
             }
         }
-        self.begin_fence();
     }
 
     /// Waits until the stream has the last write. The cores must be about to refuse writes.

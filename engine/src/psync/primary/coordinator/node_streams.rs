@@ -65,6 +65,9 @@ impl Coordinator {
 
     /// Adds the writes of one core, or with `None` a command that concerns every node.
     pub(super) fn append_to_nodes(&mut self, from: Option<CoreId>, chunk: &Chunk) {
+        if !self.on {
+            return;
+        }
         for stream in self.node_streams() {
             if from.is_none_or(|from| from == stream.core) {
                 put_chunk(chunk, &mut stream.db, &mut stream.unflushed);

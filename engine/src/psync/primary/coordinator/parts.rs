@@ -1,24 +1,15 @@
-//! Joins the parts of a cross-shard write into one transaction of the stream.
+//! Makes the parts of a cross-shard write adjacent, so that a command which divides the transaction
+//! of their [interval](super::interval) does not come between them.
 //!
 //! A part waits at the front of its inbox until the others are at theirs. Two writes on different
 //! keys may have run in opposite orders on two shards, so that each waits for the other. They then
 //! form one transaction, with everything between them.
 
 use super::Coordinator;
-use crate::psync::primary::effects::{Chunk, Piece, put_array};
+use super::interval::{CommandKind, commands};
+use crate::psync::primary::effects::{Chunk, Piece};
 use base::request::TxnId;
 use base::slot_map::CoreId;
-use shards::command::find;
-use shards::command::properties::{Action, Attribute, Form, Properties};
-use shards::{Db, number};
-use wire::{Args, Limits, Parsed};
-
-/// A stored value may be longer than any request's argument.
-const UNLIMITED: Limits = Limits {
-    args_max: u32::MAX as _,
-    bulk_bytes_max: u32::MAX as _,
-    ..Limits::OPEN
-};
 
 impl Coordinator {
     /// Appends the write whose part is first in this inbox, if its other parts are first in theirs.
@@ -105,26 +96,19 @@ impl Coordinator {
                 // The replica of a per-core port has only this part.
                 self.append_to_nodes(Some(core), &chunk);
                 if has_rest {
-                    rests.push(chunk);
+                    rests.push((core, chunk));
                     continue;
                 }
-                let (body, rest) = split(&chunk);
-                bodies.push(body);
+                let (body, rest) = split(chunk);
+                bodies.push((core, body));
                 has_rest = rest.is_some();
-                rests.extend(rest);
+                rests.extend(rest.map(|rest| (core, rest)));
             }
         }
-        bodies.retain(|body| !body.bytes.is_empty());
-        if !bodies.is_empty() {
-            put_array(&[b"MULTI"], &mut self.unflushed);
-            bodies
-                .iter()
-                .for_each(|body| super::put_chunk(body, &mut self.db, &mut self.unflushed));
-            put_array(&[b"EXEC"], &mut self.unflushed);
+        for (core, chunk) in bodies.iter().chain(&rests) {
+            self.hold(*core, chunk);
+            self.interval.make_atomic();
         }
-        rests
-            .iter()
-            .for_each(|rest| super::put_chunk(rest, &mut self.db, &mut self.unflushed));
     }
 }
 
@@ -132,49 +116,22 @@ fn is_part_of(piece: &Piece, txn: TxnId) -> bool {
     matches!(piece, Piece::Part(of, ..) if *of == txn)
 }
 
-/// Splits a chunk before the first command that must not be in a transaction. The first half loses
-/// its own `MULTI` and `EXEC`.
-fn split(chunk: &Chunk) -> (Chunk, Option<Chunk>) {
-    let mut body = Chunk {
-        first: chunk.first,
-        last: chunk.first,
-        bytes: Vec::with_capacity(chunk.bytes.len()),
-    };
-    let mut spans = Vec::new();
-    let mut left = &chunk.bytes[..];
-    while !left.is_empty() {
-        spans.clear();
-        let Parsed::Request { bytes } = wire::parse(left, &UNLIMITED, &mut spans) else {
-            unreachable!("a chunk has whole commands")
-        };
-        let args = Args::new(left, &spans);
-        let properties = find(args.get(0)).map(|(_, command)| command.properties);
-        match properties.map(|properties| properties.action) {
-            Some(Action::Multi | Action::Exec) => {}
-            _ if properties.is_some_and(|properties| stands_alone(&properties)) => {
-                let rest = Chunk {
-                    first: body.last,
-                    last: chunk.last,
-                    bytes: left.to_vec(),
-                };
-                return (body, Some(rest));
-            }
-            action => {
-                if action == Some(Action::Select) {
-                    body.last = Db(number::parse_u64(args.get(1))
-                        .expect("a chunk selects by number")
-                        as u16);
-                }
-                body.bytes.extend_from_slice(&left[..bytes]);
-            }
+/// Splits a chunk before the first command that must not be in a transaction.
+fn split(mut chunk: Chunk) -> (Chunk, Option<Chunk>) {
+    let mut db = chunk.first;
+    let mut at = 0;
+    for (command, kind) in commands(&chunk.bytes) {
+        match kind {
+            CommandKind::StandsAlone => break,
+            CommandKind::Select(selected) => db = selected,
+            CommandKind::Delimiter | CommandKind::Other => {}
         }
-        left = &left[bytes..];
+        at += command.len();
     }
-    (body, None)
-}
-
-/// Whether an older replica would discard a whole transaction because of this command.
-fn stands_alone(properties: &Properties) -> bool {
-    matches!(properties.form, Form::Fields | Form::Dispensable)
-        || properties.has(Attribute::SetsFieldExpiry)
+    let rest = (at < chunk.bytes.len()).then(|| Chunk {
+        first: db,
+        last: std::mem::replace(&mut chunk.last, db),
+        bytes: chunk.bytes.split_off(at),
+    });
+    (chunk, rest)
 }

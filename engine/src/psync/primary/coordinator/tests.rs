@@ -52,6 +52,19 @@ fn writes(db: u16, bytes: &str) -> Vec<Piece> {
     vec![Piece::Commands(chunk(db, bytes))]
 }
 
+/// A chunk of commands that have no arguments.
+fn commands(db: u16, names: &[&str]) -> Chunk {
+    let mut chunk = chunk(db, "");
+    for name in names {
+        put_array(&[name.as_bytes()], &mut chunk.bytes);
+    }
+    chunk
+}
+
+fn run(coordinator: &mut Coordinator, core: u16, names: &[&str]) {
+    coordinator.on_pieces(CoreId(core), vec![Piece::Commands(commands(0, names))]);
+}
+
 fn everywhere(number: u64, swaps: bool) -> Vec<Piece> {
     vec![Piece::Everywhere {
         joint: Some(TxnId {
@@ -59,7 +72,7 @@ fn everywhere(number: u64, swaps: bool) -> Vec<Piece> {
             number,
         }),
         swaps,
-        chunk: chunk(0, "ALL "),
+        chunk: commands(0, &["ALL"]),
     }]
 }
 
@@ -96,7 +109,6 @@ fn drain(coordinator: &mut Coordinator) -> (String, String) {
                     "{core}:reached{replicas}{}",
                     if is_enough { "!" } else { "" }
                 )),
-                Message::Fence => arguments.push(format!("{core}:fence")),
                 Message::Record => arguments.push(format!("{core}:record")),
                 Message::Drain(_) => arguments.push(format!("{core}:drain")),
                 Message::Promoted => arguments.push(format!("{core}:promoted")),
@@ -108,6 +120,11 @@ fn drain(coordinator: &mut Coordinator) -> (String, String) {
         .expect("text")
         .replace("*2\r\n$6\r\nSELECT\r\n$1\r\n", "@")
         .replace("\r\n", " ");
+    let is_header = |word: &&str| word.starts_with(['*', '$']) && word.len() > 2;
+    let stream = stream
+        .split_inclusive(' ')
+        .filter(|word| !is_header(word))
+        .collect();
     (arguments.join(" "), stream)
 }
 
@@ -130,7 +147,7 @@ fn with_online_replica(cores: u16) -> Coordinator {
 #[test]
 fn stream_starts_at_the_cut() {
     let mut coordinator = coordinator(2);
-    coordinator.on_pieces(CoreId(0), writes(0, "nobody "));
+    run(&mut coordinator, 0, &["nobody"]);
     coordinator.on_sync_request(sync_request(1, None), "id1".to_owned());
     assert_eq!(drain(&mut coordinator).0, "0:prepare1 1:prepare1");
     coordinator.on_pieces(CoreId(0), vec![Piece::Prepared(1)]);
@@ -139,19 +156,16 @@ fn stream_starts_at_the_cut() {
     std::assert_matches!(coordinator.take_events()[..], [Event::Cut(_)]);
     coordinator.on_pieces(
         CoreId(0),
-        vec![Piece::Cut(1), Piece::Commands(chunk(3, "db3 "))],
+        vec![Piece::Cut(1), Piece::Commands(commands(3, &["db3"]))],
     );
-    coordinator.on_pieces(CoreId(1), writes(0, "early"));
+    run(&mut coordinator, 1, &["early"]);
     coordinator.on_pieces(
         CoreId(1),
-        vec![Piece::Cut(1), Piece::Commands(chunk(0, "late "))],
+        vec![Piece::Cut(1), Piece::Commands(commands(0, &["late"]))],
     );
-    coordinator.poll(MonotonicNs(2));
-    // `SELECT 0` and five bytes precede the replica's start offset.
-    assert_eq!(
-        drain(&mut coordinator),
-        ("begin1:id1@28".to_owned(), "@0 late @3 db3 ".to_owned())
-    );
+    // `SELECT 0` and 15 bytes precede the replica's start offset.
+    assert_eq!(drain(&mut coordinator).0, "begin1:id1@38");
+    assert_eq!(fenced(&mut coordinator), "MULTI @0 late @3 db3 EXEC ");
     // The next replica waits until every core has finished its scan.
     coordinator.on_sync_request(sync_request(2, None), "id2".to_owned());
     coordinator.on_pieces(CoreId(0), vec![Piece::Walked(1)]);
@@ -165,75 +179,109 @@ fn stream_starts_at_the_cut() {
     );
 }
 
-/// A part of a write on cores 0 and 1, with commands that have no arguments.
+/// A part of a write on cores 0 and 1.
 fn part(number: u64, names: &[&str]) -> Piece {
-    let mut chunk = chunk(0, "");
-    names
-        .iter()
-        .for_each(|name| put_array(&[name.as_bytes()], &mut chunk.bytes));
     Piece::Part(
         TxnId {
             core: CoreId(0),
             number,
         },
         [CoreId(0), CoreId(1)].into_iter().collect(),
-        chunk,
+        commands(0, names),
     )
 }
 
-/// The names of the commands that replica 1 has been sent.
-fn names(coordinator: &mut Coordinator) -> String {
-    coordinator.poll(MonotonicNs(1));
-    let stream = drain(coordinator).1;
-    let names = stream
-        .split_whitespace()
-        .filter(|word| word.starts_with(char::is_alphabetic));
-    names.collect::<Vec<_>>().join(" ")
-}
-
-#[test]
-fn the_parts_of_a_write_form_one_transaction() {
-    let mut coordinator = with_online_replica(2);
-    coordinator.on_pieces(
-        CoreId(0),
-        vec![part(1, &["MULTI", "a", "EXEC", "HPEXPIREAT"]), part(2, &[])],
+/// Runs the fence that is due next.
+fn fence(coordinator: &mut Coordinator) {
+    coordinator.poll(
+        coordinator
+            .now
+            .max(coordinator.fence_due().expect("a fence is due")),
     );
-    assert_eq!(names(&mut coordinator), "");
-    coordinator.on_pieces(CoreId(1), vec![part(1, &["b"]), part(2, &[])]);
-    assert_eq!(names(&mut coordinator), "MULTI a b EXEC HPEXPIREAT");
+    assert!(coordinator.begin_fence());
+    for core in 0..coordinator.core_count {
+        coordinator.on_pieces(CoreId(core), vec![Piece::Fenced]);
+    }
+    coordinator.poll(coordinator.now);
+}
+
+/// What replica 1 gets with the next fence.
+fn fenced(coordinator: &mut Coordinator) -> String {
+    fence(coordinator);
+    drain(coordinator).1
 }
 
 #[test]
-fn writes_that_ran_in_opposite_orders_share_a_transaction() {
+fn the_writes_of_several_cores_between_two_fences_form_one_transaction() {
+    let mut coordinator = with_online_replica(2);
+    run(&mut coordinator, 1, &["flag"]);
+    coordinator.poll(MonotonicNs(5_000_000));
+    assert_eq!(drain(&mut coordinator).1, "");
+    let offset = coordinator.status().offset;
+    assert!(offset > 0, "a replica that lacks the write is behind");
+    assert!(coordinator.begin_fence());
+    coordinator.on_pieces(CoreId(1), vec![Piece::Fenced]);
+    run(&mut coordinator, 1, &["later", "last"]);
+    run(&mut coordinator, 0, &["data"]);
+    assert_eq!(coordinator.fence_due(), None, "one is in flight");
+    coordinator.on_pieces(CoreId(0), vec![Piece::Fenced]);
+    coordinator.poll(MonotonicNs(5_000_001));
+    assert_eq!(drain(&mut coordinator).1, "MULTI @0 flag data EXEC ");
+
+    assert_eq!(coordinator.fence_due(), Some(MonotonicNs(6_000_000)));
+    let offset = coordinator.status().offset;
+    assert_eq!(fenced(&mut coordinator), "later last ");
+    assert_eq!(coordinator.status().offset, offset);
+    assert!(!coordinator.has_work());
+
+    run(&mut coordinator, 0, &["a", "MULTI", "b", "c", "EXEC"]);
+    assert_eq!(fenced(&mut coordinator), "MULTI a b c EXEC ");
+}
+
+#[test]
+fn a_command_that_older_replicas_reject_divides_no_write() {
+    let mut coordinator = with_online_replica(2);
+    let first = part(1, &["MULTI", "a", "EXEC", "HPEXPIREAT"]);
+    coordinator.on_pieces(CoreId(0), vec![first, part(2, &[])]);
+    coordinator.on_pieces(CoreId(1), vec![part(1, &["b"]), part(2, &[])]);
+    run(&mut coordinator, 1, &["c"]);
+    assert_eq!(
+        fenced(&mut coordinator),
+        "MULTI @0 a b EXEC HPEXPIREAT MULTI c EXEC "
+    );
+}
+
+#[test]
+fn writes_that_ran_in_opposite_orders_are_appended_together() {
     let mut coordinator = with_online_replica(2);
     coordinator.on_pieces(
         CoreId(0),
         vec![part(1, &["a"]), part(2, &["b"]), part(3, &["e"])],
     );
     coordinator.on_pieces(CoreId(1), vec![part(2, &["c"])]);
-    assert_eq!(names(&mut coordinator), "");
+    assert!(coordinator.interval.is_empty());
     coordinator.on_pieces(CoreId(1), vec![part(1, &["d"]), part(3, &["f"])]);
-    assert_eq!(names(&mut coordinator), "MULTI a b c d EXEC MULTI e f EXEC");
+    assert_eq!(fenced(&mut coordinator), "MULTI @0 a b c d e f EXEC ");
 }
 
 #[test]
 fn keyspace_wide_command_is_a_barrier_across_cores() {
     let mut coordinator = with_online_replica(3);
-    coordinator.on_pieces(CoreId(1), writes(0, "1before "));
+    run(&mut coordinator, 1, &["1before"]);
     coordinator.on_pieces(CoreId(1), everywhere(1, false));
-    coordinator.on_pieces(CoreId(1), writes(0, "1after "));
+    run(&mut coordinator, 1, &["1after"]);
     coordinator.on_pieces(CoreId(1), everywhere(2, false));
-    coordinator.on_pieces(CoreId(0), writes(0, "0before "));
+    run(&mut coordinator, 0, &["0before"]);
     coordinator.on_pieces(CoreId(0), everywhere(1, false));
-    coordinator.on_pieces(CoreId(2), writes(0, "2before "));
+    run(&mut coordinator, 2, &["2before"]);
     coordinator.on_pieces(CoreId(2), everywhere(1, false));
     coordinator.on_pieces(CoreId(2), everywhere(2, false));
-    coordinator.on_pieces(CoreId(0), writes(0, "0between "));
+    run(&mut coordinator, 0, &["0between"]);
     coordinator.on_pieces(CoreId(0), everywhere(2, false));
     coordinator.poll(MonotonicNs(1));
     assert_eq!(
         drain(&mut coordinator).1,
-        "@0 1before 0before 2before ALL 1after 0between ALL "
+        "MULTI @0 1before 0before 2before EXEC ALL MULTI 1after 0between EXEC ALL "
     );
 }
 
@@ -285,36 +333,24 @@ fn wait_completes_when_replicas_acknowledge_earlier_writes() {
         },
         sequence: 0,
     };
-    coordinator.on_pieces(
-        CoreId(0),
-        vec![
-            Piece::Commands(chunk(0, "written ")),
-            Piece::Mark(CoreId(1), handle),
-        ],
-    );
+    run(&mut coordinator, 0, &["written"]);
     coordinator.on_wait(CoreId(1), handle, 1);
     coordinator.on_ack(replica(1), 1000);
+    assert_eq!(drain(&mut coordinator).0, "", "the fence is not complete");
+    fence(&mut coordinator);
     assert_eq!(
         drain(&mut coordinator).0,
         "",
-        "the other core's mark has not arrived"
+        "an acknowledged offset is capped at the stream's end"
     );
-    coordinator.on_pieces(CoreId(1), vec![Piece::Mark(CoreId(1), handle)]);
-    coordinator.poll(MonotonicNs(1));
-    let (arguments, stream) = drain(&mut coordinator);
-    assert_eq!(
-        arguments, "1:reached1!",
-        "an acknowledged offset is capped at the stream's end: {stream}"
-    );
+    coordinator.on_ack(replica(1), 1000);
+    assert_eq!(drain(&mut coordinator).0, "1:reached1!");
     coordinator.on_wait(CoreId(1), handle, 2);
-    coordinator.on_pieces(CoreId(0), writes(0, "more "));
-    for core in 0..2 {
-        coordinator.on_pieces(CoreId(core), vec![Piece::Mark(CoreId(1), handle)]);
-    }
-    coordinator.poll(MonotonicNs(1));
+    run(&mut coordinator, 0, &["more"]);
+    fence(&mut coordinator);
     let (arguments, stream) = drain(&mut coordinator);
     assert!(
-        arguments.is_empty() && stream.ends_with("GETACK $1 * "),
+        arguments.is_empty() && stream.ends_with("GETACK * "),
         "{arguments} {stream}"
     );
     coordinator.on_ack(replica(1), coordinator.status().offset);
@@ -364,31 +400,21 @@ fn slow_replica_is_dropped_and_idle_backlog_expires() {
     assert!(!coordinator.status().is_kept);
 }
 
-fn fence(coordinator: &mut Coordinator) {
-    for core in 0..coordinator.core_count {
-        coordinator.on_pieces(CoreId(core), vec![Piece::Fenced]);
-    }
-    coordinator.poll(MonotonicNs(1));
-}
-
 #[test]
 fn publications_follow_the_earlier_writes_of_all_cores_and_share_fences() {
     let mut coordinator = with_online_replica(2);
-    for message in ["first ", "second ", "third "] {
+    for message in ["first ", "second "] {
         coordinator.on_publish(message.into());
     }
-    assert_eq!(
-        drain(&mut coordinator),
-        ("0:fence 1:fence".into(), "".into())
-    );
-    coordinator.on_pieces(CoreId(1), writes(0, "earlier "));
-    fence(&mut coordinator);
-    assert_eq!(
-        drain(&mut coordinator),
-        ("0:fence 1:fence".into(), "@0 earlier first ".into())
-    );
-    fence(&mut coordinator);
-    assert_eq!(drain(&mut coordinator), ("".into(), "second third ".into()));
+    assert!(coordinator.begin_fence());
+    coordinator.on_publish("third ".into());
+    run(&mut coordinator, 1, &["earlier"]);
+    for core in 0..2 {
+        coordinator.on_pieces(CoreId(core), vec![Piece::Fenced]);
+    }
+    coordinator.poll(MonotonicNs(1));
+    assert_eq!(drain(&mut coordinator).1, "@0 earlier first second ");
+    assert_eq!(fenced(&mut coordinator), "third ");
 }
 
 #[test]
@@ -400,12 +426,10 @@ fn a_promotion_continues_the_relayed_stream_without_repeating_its_writes() {
     });
     coordinator.on_link_update(LinkUpdate::Received(b"relayed ".as_slice().into()));
     coordinator.promote(CoreId(1), "new".into());
-    assert_eq!(
-        drain(&mut coordinator).0,
-        "0:record 0:fence 1:record 1:fence"
-    );
+    assert!(!coordinator.begin_fence(), "the cores must record first");
+    assert_eq!(drain(&mut coordinator).0, "0:record 1:record");
     // The same write, as this server has recorded it for its chained replica.
-    coordinator.on_pieces(CoreId(1), writes(0, "applied "));
+    run(&mut coordinator, 1, &["applied"]);
     fence(&mut coordinator);
     assert_eq!(
         drain(&mut coordinator),
@@ -415,7 +439,7 @@ fn a_promotion_continues_the_relayed_stream_without_repeating_its_writes() {
 
     coordinator.on_sync_request(sync_request(2, Some(("old", 1000))), String::new());
     assert_eq!(drain(&mut coordinator).0, "continue2:relayed ");
-    coordinator.on_pieces(CoreId(0), writes(0, "own "));
+    run(&mut coordinator, 0, &["own"]);
     coordinator.on_sync_request(sync_request(3, Some(("old", 1009))), String::new());
     assert_eq!(
         drain(&mut coordinator).0,
