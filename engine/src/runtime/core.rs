@@ -372,6 +372,7 @@ impl<K: Kernel> Core<K> {
             .set_enabled(settings.migrates_connections);
         let item_bytes_max = settings.memcached.value_bytes_max;
         self.executor.shard.set_item_bytes_max(item_bytes_max);
+        self.executor.shard.set_disposable(settings.is_disposable());
         self.shared.memory_pressure.configure(&settings);
         self.executor.watch_slow(&settings);
         let lfu = Lfu {

@@ -1,6 +1,6 @@
 //! Stores [items](crate::storage::item), and finds them by their tags.
 
-use super::{Cursor, Expiry, Shard};
+use super::{Cursor, Expiry, KeyView, Kind, Shard};
 use crate::key::{Db, Key, PartitionId};
 use crate::memcached::VALUE_BYTES_DEFAULT;
 use crate::storage::heap::Handle;
@@ -22,6 +22,8 @@ const BUFFER_BYTES_RETAINED: usize = 16 * 1024;
 pub(super) struct ItemWriter {
     token_count: u64,
     value_bytes_max: usize,
+    /// Whether memcached clients may displace the strings of Redis clients.
+    is_disposable: bool,
     /// Joins a prefix and its string.
     buffer: Vec<u8>,
     /// The latest of `arrival_count`, oldest first.
@@ -34,6 +36,7 @@ impl Default for ItemWriter {
         ItemWriter {
             token_count: 0,
             value_bytes_max: VALUE_BYTES_DEFAULT,
+            is_disposable: false,
             buffer: Vec::new(),
             arrivals: VecDeque::new(),
             arrival_count: 0,
@@ -170,6 +173,22 @@ impl Shard {
     /// Applies `memcached-max-value-size`.
     pub fn set_item_bytes_max(&mut self, bytes: usize) {
         self.items.value_bytes_max = bytes;
+    }
+
+    /// Sets whether a refused memcached `set` also removes the string of a Redis client.
+    pub fn set_disposable(&mut self, is_disposable: bool) {
+        self.items.is_disposable = is_disposable;
+    }
+
+    /// Whether the key holds a value that a refused memcached `set` must leave alone.
+    pub(crate) fn outlasts_refused_set(&self, db: Db, key: &Key<'_>, now: u64) -> bool {
+        self.locate_live(db, key, now).is_some_and(|(_, handle)| {
+            let record = self.raw_record(handle);
+            match self.items.is_disposable {
+                true => !KeyView::of_raw(record).is(Kind::String),
+                false => !record.is_from_memcached(),
+            }
+        })
     }
 
     /// The argument of the `CACHE.ANNOTATE` that recreates an item from its string. `None` for any

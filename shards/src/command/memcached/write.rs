@@ -126,7 +126,9 @@ pub(in crate::command) fn delete(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let Some(options) = options(call) else { return };
     if replaces_item(call.args) {
         // With a sink or a link, this would delete stored data too.
-        if is_string(shard, call) != Some(false) && !shard.exports_deletions(call.db) {
+        if !shard.exports_deletions(call.db)
+            && !shard.outlasts_refused_set(call.db, &call.key, call.now)
+        {
             shard.delete(call.db, &call.key, call.now);
         }
         return options.answer(&mut call.reply, call.key.bytes, Outcome::TooLarge);
