@@ -15,6 +15,7 @@ while os.clock() - start < 3 do end
 return redis.call('INCR', KEYS[1])
 """
 ENDLESS_SCRIPT = "return ('field,'):rep(2000):match('^(.-),(.-),(.-),(.-),(.-),(.-),(.-),(.-);$')"
+SLOW_TO_COMPILE = "local a " + f"a = {'a or ' * 50_000}a " * 10
 
 
 def stop_during_script(directory: Path, cores: int) -> None:
@@ -35,8 +36,11 @@ def stop_during_endless_script(directory: Path, script: str, expected: int) -> N
         client.send(resp.encode(["EVAL", script, "1", "k"]))
         wait_for("the script to start", lambda: probe.call("GET", "k") != b"1", NO_TIMEOUT, interval_s=0.01, ignoring=())
         assert server.stop() == 0, server.log()
+        assert "shutting down" in client.value()
     with durable_server(directory, 2, *SNAPSHOT_ONLY) as server:
         run_script(server, f"INCRBY k 0 => {expected}")
+        with server.client() as client:
+            assert "too long to compile" in client.call("EVAL", SLOW_TO_COMPILE, 0)
 
 
 def an_endless_reader(root: Path) -> None:

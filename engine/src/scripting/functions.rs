@@ -74,16 +74,21 @@ impl FunctionRegistry {
     }
 
     /// Applies a change to the validation VM and writes the reply. Returns the changes for
-    /// [`FunctionRegistry::store`].
+    /// [`FunctionRegistry::store`]. A replica must accept what its primary has, however long that
+    /// takes.
     pub(crate) fn apply(
         &mut self,
         change: &Change<'_>,
+        is_replica: bool,
         shard: &Shard,
         new_runtime: impl FnOnce() -> Runtime,
         reply: &mut Reply<'_>,
     ) -> Sources {
         let runtime = self.runtime.get_or_insert_with(new_runtime);
-        let changed = change.apply(runtime);
+        let changed = match is_replica {
+            true => change.apply(runtime),
+            false => runtime.with_time_limit(|runtime| change.apply(runtime)),
+        };
         match &changed {
             Ok(None) => reply.ok(),
             Ok(Some(name)) => reply.bulk(name),

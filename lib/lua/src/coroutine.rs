@@ -406,6 +406,7 @@ impl ScriptCoroutine {
         self.instructions.set(instructions % PULSE_INSTRUCTIONS);
         if instructions >= PULSE_INSTRUCTIONS
             || self.is_killed()
+            || self.vm().is_past_deadline()
             || self.host().is_none_or(Host::is_overdue)
         {
             self.pulse(lua);
@@ -417,7 +418,7 @@ impl ScriptCoroutine {
         self.vm().tune_gc(lua);
         if self.is_loading() {
             self.load_pulses.update(|pulses| pulses + 1);
-            if self.load_pulses.get() > LOAD_PULSES_MAX {
+            if self.load_pulses.get() > LOAD_PULSES_MAX || self.vm().is_past_deadline() {
                 self.kill();
             }
         }

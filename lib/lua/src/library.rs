@@ -1,8 +1,8 @@
 //! Function libraries: named, stored with their source and called with `FCALL`.
 //!
 //! Only a library's source needs to be persisted and replicated, because loading it again yields
-//! the same functions. During loading it can only register functions. Loading is limited by
-//! instruction count rather than time, so a library that loads once loads everywhere.
+//! the same functions. During loading it can only register functions. Once it is accepted, loading
+//! is limited by instruction count rather than time, so a library that loads once loads everywhere.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};

@@ -164,6 +164,12 @@ impl Runtime {
         )
     }
 
+    /// Limits the CPU time of the libraries that `load` loads. That is not repeatable, so it is
+    /// only for libraries that have yet to be accepted.
+    pub fn with_time_limit<T>(&mut self, load: impl FnOnce(&mut Runtime) -> T) -> T {
+        self.vm.clone().with_time_limit(|| load(self))
+    }
+
     /// `FUNCTION LOAD`. Returns the library's name. The error is a reply line without its `-`. The
     /// host is used only for logging.
     pub fn library_load(
@@ -332,7 +338,7 @@ impl Runtime {
     fn compile(&self, text: &[u8]) -> Result<i32, String> {
         let (_, from) = shebang::read(text)?;
         self.vm
-            .compile(&text[from..], b"@user_script")
+            .with_time_limit(|| self.vm.compile(&text[from..], b"@user_script"))
             .map_err(|message| format!("ERR Error compiling script (new function): {message}"))
     }
 

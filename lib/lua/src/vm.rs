@@ -5,6 +5,7 @@
 use std::cell::{Cell, RefCell};
 use std::ffi::c_void;
 use std::rc::Rc;
+use std::time::Duration;
 
 use crate::coroutine::{CoroutineOwner, ScriptCoroutine};
 use crate::json::JsonSettings;
@@ -20,6 +21,10 @@ const SMALL_HEAP_BYTES_MAX: usize = 8 << 20;
 const SMALL_HEAP_PAUSE_PERCENT: i32 = 500;
 const LARGE_HEAP_PAUSE_PERCENT: i32 = 150;
 
+/// The CPU time for work that cannot be suspended, and so holds up its worker. Lua compiles about
+/// 10 MB of ordinary code in it, but takes quadratic time for a chain of `or` or `elseif`.
+const BLOCKING_TIME_MAX: Duration = Duration::from_secs(1);
+
 /// Registry key of the VM pointer.
 static VM_KEY: u8 = 0;
 
@@ -33,6 +38,8 @@ pub struct Settings {
     pub scripts_max: usize,
     /// `redis.REDIS_VERSION`, as `major.minor.patch`.
     pub version: String,
+    /// The CPU time of the calling thread. The default stands still.
+    pub cpu_clock: fn() -> Duration,
 }
 
 impl Default for Settings {
@@ -41,6 +48,7 @@ impl Default for Settings {
             memory_bytes_max: 256 << 20,
             scripts_max: 500,
             version: "7.4.0".to_string(),
+            cpu_clock: || Duration::ZERO,
         }
     }
 }
@@ -56,6 +64,9 @@ pub(crate) struct Vm {
     seed: u64,
     /// How many generators were derived from the seed.
     generators: Cell<u64>,
+    cpu_clock: fn() -> Duration,
+    /// When the work in [`Vm::with_time_limit`] fails.
+    deadline: Cell<Option<Duration>>,
 }
 
 impl Vm {
@@ -74,6 +85,8 @@ impl Vm {
             large_heap: Cell::new(false),
             seed,
             generators: Cell::new(0),
+            cpu_clock: settings.cpu_clock,
+            deadline: Cell::new(None),
         });
         lua.set_pause(SMALL_HEAP_PAUSE_PERCENT);
         let outcome = lua.protect(&mut (&*vm, settings), |lua, (vm, settings)| {
@@ -165,6 +178,22 @@ impl Vm {
         self.idle_coroutines.borrow_mut().push(coroutine);
     }
 
+    /// Makes the compiling and loading in `work` fail after [`BLOCKING_TIME_MAX`].
+    pub(crate) fn with_time_limit<T>(&self, work: impl FnOnce() -> T) -> T {
+        let deadline = (self.cpu_clock)() + BLOCKING_TIME_MAX;
+        let outer = self.deadline.replace(Some(deadline));
+        let result = work();
+        self.deadline.set(outer);
+        result
+    }
+
+    #[inline]
+    pub(crate) fn is_past_deadline(&self) -> bool {
+        self.deadline
+            .get()
+            .is_some_and(|deadline| (self.cpu_clock)() > deadline)
+    }
+
     /// Compiles `text`. Returns the function's registry reference, or Lua's error message.
     pub(crate) fn compile(&self, text: &[u8], name: &[u8]) -> Result<i32, String> {
         let mut compiled = (text, name, Err(String::new()));
@@ -172,7 +201,7 @@ impl Vm {
             .lua
             .protect(&mut compiled, |lua, (text, name, result)| {
                 lua.push_bytes(name);
-                *result = if lua.load(text, lua.top(), |_| ()) == Outcome::Done {
+                *result = if lua.load(text, lua.top(), check_deadline) == Outcome::Done {
                     Ok(lua.add_ref())
                 } else {
                     Err(String::from_utf8_lossy(lua.bytes(-1).unwrap_or_default()).into_owned())
@@ -228,6 +257,13 @@ impl Vm {
     /// See [`ScriptCoroutine::scratch`].
     pub(crate) fn scratch<'a>(&self) -> &'a mut Vec<u8> {
         self.script().scratch()
+    }
+}
+
+fn check_deadline(lua: Lua) {
+    if Vm::of(lua).is_past_deadline() {
+        lua.push_bytes(b"it takes too long to compile; split it, or pass its data as arguments");
+        lua.raise();
     }
 }
 

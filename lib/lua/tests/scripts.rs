@@ -3,6 +3,8 @@
 mod store;
 
 use scripts::{Call, Runtime, Settings, Step};
+use std::cell::Cell;
+use std::time::Duration;
 use store::{Store, check, eval};
 
 #[test]
@@ -314,6 +316,32 @@ fn dropped_suspended_script_runs_no_more_commands() {
         reply, b"$1\r\n2\r\n",
         "a script outlives the runtime that started it"
     );
+}
+
+#[test]
+fn compiling_and_loading_have_a_time_limit() {
+    thread_local!(static READINGS: Cell<u32> = const { Cell::new(0) });
+    let settings = Settings {
+        cpu_clock: || Duration::from_millis(100) * READINGS.replace(READINGS.get() + 1),
+        ..Settings::default()
+    };
+    let mut runtime = Runtime::new(&settings, 1);
+    let mut store = Store::default();
+    let chain = format!("local a a = {}a", "a or ".repeat(4000));
+    let error = runtime.script(chain.as_bytes()).unwrap_err();
+    assert!(error.contains("too long to compile"), "{error}");
+    assert!(runtime.script(b"return 1").is_ok());
+    for (body, expected) in [
+        (chain.as_str(), "too long to compile"),
+        ("for i = 1, 200000 do end", "FUNCTION LOAD timeout"),
+    ] {
+        let code = format!("#!lua name=slow\n{body} redis.register_function('f', function() end)");
+        let mut load =
+            |runtime: &mut Runtime| runtime.library_load(code.as_bytes(), true, &mut store);
+        let error = runtime.with_time_limit(&mut load).unwrap_err();
+        assert!(error.contains(expected), "{error}");
+        assert!(load(&mut runtime).is_ok(), "a stored library always loads");
+    }
 }
 
 #[test]

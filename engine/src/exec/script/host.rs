@@ -43,6 +43,8 @@ const REQUEST_BYTES_RETAINED: usize = 64 * 1024;
 const CANNOT_LOAD: &[u8] = b"-ERR the key is not in memory, and this script cannot be rolled back \
     to wait for its row; declare the key, and do not use it after a flush\r\n";
 
+const KILLED_BY_SHUTDOWN: &[u8] = b"-ERR Script killed because the server is shutting down\r\n";
+
 /// Starts or resumes a request's script.
 pub(crate) fn run(server: &mut impl Server, progress: &mut Progress, request: &Request) -> Pause {
     let Context {
@@ -123,6 +125,14 @@ fn run_slice(
             }
         },
     };
+    // The runtime takes every kill for `SCRIPT KILL`.
+    if host.scope.is_killed
+        && host.worker().shared.is_shutting_down()
+        && reply[reply_from..].starts_with(b"-")
+    {
+        reply.truncate(reply_from);
+        reply.extend_from_slice(KILLED_BY_SHUTDOWN);
+    }
     let ns = host.stamp_ns().saturating_sub(host.begun_ns);
     replies.script_ns += ns;
     if scope.needed.is_some() {

@@ -24,10 +24,12 @@ use base::request::{DbKey, Request};
 use base::slot_map::CoreId;
 pub(crate) use host::run;
 use netio::Kernel;
+use rustix::time::{ClockId, clock_gettime};
 use scripts::{Digest, Runtime};
 use shards::Db;
 use shards::command::change_rules::Observed;
 use shards::share::Tenant;
+use std::time::Duration;
 use telemetry::custom::CustomSample;
 
 /// The state that a running script borrows between its calls to [`Server`].
@@ -57,9 +59,15 @@ pub(crate) trait Server {
 pub(crate) fn new_runtime(shared: &SharedState, core: CoreId) -> Runtime {
     let settings = scripts::Settings {
         version: REDIS_VERSION.to_owned(),
+        cpu_clock,
         ..scripts::Settings::default()
     };
     Runtime::new(&settings, shared.key_seed ^ u64::from(core.0))
+}
+
+/// Unlike the wall clock, it does not fail a script because the machine is busy.
+fn cpu_clock() -> Duration {
+    Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).expect("CPU time is not negative")
 }
 
 /// One core's scripts.

@@ -107,6 +107,7 @@ impl<K: Kernel> Core<K> {
         }
         let steps = self.functions.apply(
             &change,
+            settings.origin.is_some(),
             shard,
             || new_runtime(&self.shared, self.id),
             &mut Reply::new(&mut bytes, request.proto),
