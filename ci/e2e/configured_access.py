@@ -1,5 +1,6 @@
 """An edit of a member's configured users, password or namespaces takes effect in its replica set and cluster, as on one server."""
 
+import functools
 import hashlib
 import json
 import os
@@ -52,6 +53,10 @@ def restart(node: Node, *lines: str) -> None:
     length = len(node.log())
     node.start()
     wait_for("the comparison", lambda: not lines or "configuration's edits" in node.log()[length:])
+
+
+def has_compared(node: Node) -> bool:
+    return b"uncompared" not in (node.dir / "corewheel.access").read_bytes()
 
 
 def use_password(nodes: Sequence[Node], password: str) -> None:
@@ -151,6 +156,18 @@ def loading_users_keeps_a_replaced_password() -> None:
         users.write_text("user added on >added")
         cluster.call("ACL", "LOAD")
         wait_for_logins(cluster.nodes, ["new", "added added"], ["leaked", "app app"])
+
+        # After an upgrade, no member has an access file. A difference is an edit once all have it.
+        users.write_text("user last on >last")
+        for node in cluster.nodes:
+            wait_for_logins([cluster.leader()], ["new", "added added"], ["upgraded", "last last"])
+            node.kill()
+            (node.dir / "corewheel.access").unlink()
+            source(node).write_text("upgraded")
+            node.start()
+            wait_for("the comparison", functools.partial(has_compared, node))
+        use_password(cluster.nodes, "upgraded")
+        wait_for_logins(cluster.nodes, ["upgraded", "last last"], ["new", "added added"])
 
 
 def only_edited_namespaces_change() -> None:

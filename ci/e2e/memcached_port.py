@@ -291,13 +291,16 @@ def a_refused_set_removes_the_old_item(root: Path) -> None:
             assert [response.status for response in responses] == [status] * (ITEMS - 12)
             assert text.ask(f"add kept 0 0 {length}|{value}|ms kept {length} ME|{value}|set list 0 0 {length}|{value}").count(error) == 3
             assert text.ask(f"get kept {' '.join(keys)}") == "VALUE kept 0 3|old|END"
+            # A read gives a Redis client's string a token, as an item has.
+            assert text.ask(f"set order 0 0 {length}|{value}|gets order|set order 0 0 {length}|{value}").count(error) == 2
+            assert run(server, "GET order") == b"stored"
 
         for maxmemory, value, error, status in [("0", "x" * 2000, "too large", 0x03), ("1", "new", "out of memory", 0x82)]:
             text.ask("|".join(f"set {key} 0 0 3|old" for key in ["kept", *keys]))
-            run(server, f"RPUSH list a; CONFIG SET maxmemory {maxmemory}")
+            run(server, f"RPUSH list a; SET order stored; CONFIG SET maxmemory {maxmemory}")
             check(value, error, status)
         crash(server)
-        assert run(server, "DBSIZE") == 2
+        assert sorted(run(server, "KEYS *")) == [b"kept", b"list", b"order"]
 
 
 def logins_use_the_acl(_root: Path) -> None:
@@ -394,6 +397,8 @@ def redis_clients_share_the_items(_root: Path) -> None:
         assert (statistics[b"curr_items"], statistics[b"threads"]) == (b"1", b"3")
         call(redis, "CONFIG SET memcached-max-value-size 2kb")
         assert client.ask(f"set page 0 0 2049|{'x' * 2049}|get page") == "SERVER_ERROR object too large for cache|END"
+        call(redis, "SET plain outdated")
+        assert client.ask(f"set plain 0 0 2049|{'x' * 2049}|get plain") == "SERVER_ERROR object too large for cache|END"
 
 
 def no_second_group_can_join(_root: Path) -> None:
@@ -419,6 +424,8 @@ def mistakes_are_refused_at_the_start(root: Path) -> None:
         (f"--audit-log {root}/missing/audit", "--audit-log: cannot write"),
     ]:
         assert reason in run_tool("server", "--memcached-port", port, *flags.split(), status=2, timeout_s=60)
+    flags = f"--port 0 --cores 0 --http-port off --grpc-port off --dir {root} --memcached-namespace typo"
+    assert "no namespace typo" in run_tool("server", "--memcached-port", port, *flags.split(), status=1, timeout_s=60)
 
 
 if __name__ == "__main__":

@@ -29,6 +29,8 @@ GROUP_NAMES = {"replica-set": ["main"], "sharded": ["main", "other"]}
 FIRST_PEER_PORT = 7400
 KEYS_PER_PHASE = 8
 YEAR_2100_MS = 4_102_444_800_000
+# The first start applies the role, although the namespace has to wait for a higher feature level.
+EDITS = ["--role", "added +get", "--namespaces", "9 eviction=allkeys-adaptive"]
 # The level that introduced some writes, those writes, and the reads that show them. `$k` is part of a name.
 WORKLOAD = [
     (3, [f"SET string:$k {'$k' * 40} PXAT {YEAR_2100_MS}"], ["GET string:$k", "PEXPIRETIME string:$k"]),
@@ -82,12 +84,13 @@ def check_cluster(release: str, kind: str) -> None:
     with tempfile.TemporaryDirectory() as scratch:
         expected = unpack(RELEASES / release / "clusters.tar.xz", Path(scratch))
         assert [each["level"] for each in expected.values()] == RECORDED_LEVELS[release]
-        cluster = create(COREWHEEL, kind, expected[kind]["flags"])
+        cluster = create(COREWHEEL, kind, [*expected[kind]["flags"], *EDITS])
         for index, node in enumerate(members(cluster)):
             shutil.move(Path(scratch, kind, str(index)), node.dir)
     replies = expected[kind]["replies"]
     with running(cluster):
         check(cluster, replies)
+        wait_for("the edit", lambda: all(b"added" in group.call("ACL", "ROLES") for group in cluster.groups.values()))
         replies |= {f"BF.EXISTS new:{number} item": 1 for number in range(KEYS_PER_PHASE)}
         for group in cluster.groups.values():
             group.verify()

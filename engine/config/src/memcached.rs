@@ -48,6 +48,19 @@ impl Settings {
         }
     }
 
+    /// # Errors
+    /// If the memcached port is on, and its namespace does not exist.
+    pub fn check_memcached_namespace(&self) -> Result<(), ConfigError> {
+        let name = &self.memcached.namespace;
+        if self.memcached.port == 0 || self.resolve_db(name.as_bytes()).is_some() {
+            return Ok(());
+        }
+        Err(ConfigError::Conflict(format!(
+            "--memcached-namespace: there is no namespace {name}; define it, as with \
+             --namespaces \"1 name={name}\""
+        )))
+    }
+
     /// Fails if the memcached port cannot work with the other settings.
     pub(crate) fn check_memcached(&self) -> Result<(), ConfigError> {
         let memcached = &self.memcached;
@@ -75,12 +88,8 @@ impl Settings {
             conflict(format!(
                 "--memcached-port cannot be used with --group: {NO_REDIRECTS}"
             ))
-        } else if has_all_definitions && self.resolve_db(memcached.namespace.as_bytes()).is_none() {
-            conflict(format!(
-                "--memcached-namespace: there is no namespace {name}; define it, as with \
-                 --namespaces \"1 name={name}\"",
-                name = memcached.namespace
-            ))
+        } else if has_all_definitions && let Err(error) = self.check_memcached_namespace() {
+            Err(error)
         } else if has_all_definitions && !memcached.user.is_empty() && !knows_user(&memcached.user)
         {
             conflict(format!(

@@ -10,7 +10,7 @@ use config::settings::Settings;
 use netio::Kernel;
 use persistence::records::edits::{self, Edits};
 use persistence::records::{SystemRecordError, merge};
-use replication::GroupId;
+use replication::{GroupId, MemberId};
 use shards::acl::Permissions;
 use shards::command::{COMMANDS_BY_NUMBER, Category, Resolved, errors, resolve};
 use shards::number;
@@ -374,6 +374,7 @@ pub(super) fn load<K: Kernel>(
 
 /// `GATEWAY ACCESS GET` and `GATEWAY ACCESS SET name definition [name definition ...]`: a member
 /// compares and applies the [edits] of its configuration. An empty definition is a removal.
+/// `GATEWAY ACCESS DIFFERS member [name ...]` replies with the names that all members have sent.
 pub(super) fn configured_access<K: Kernel>(
     ctx: &mut CommandContext<'_, K>,
     request: &Request,
@@ -405,6 +406,16 @@ pub(super) fn configured_access<K: Kernel>(
                     reply.bulk(&value);
                 }
             }
+        }
+        (b"DIFFERS", _)
+            if let Some(id) = args.get(1).and_then(|id| number::parse_u64(id))
+                && let Some(handle) = shared.replica_set.handle() =>
+        {
+            let names = args[2..].iter().map(|name| name.to_vec()).collect();
+            let system = &shared.system;
+            let common = system.report_differences(&handle.status(), MemberId(id), names);
+            reply.array(common.len());
+            common.iter().for_each(|name| reply.bulk(name));
         }
         (b"SET", (pairs, [])) => {
             let edit = |[name, value]: &[&[u8]; 2]| {

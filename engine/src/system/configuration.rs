@@ -11,7 +11,9 @@ use config::settings::Settings;
 use persistence::records::edits::{Edits, Replicated};
 use persistence::records::merge::{self, Baseline};
 use persistence::records::{SystemRecordError, namespace_records};
+use replication::{MemberId, Status};
 use shards::system::Records;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Why a rewritten configuration file will not take effect at the next start.
@@ -41,6 +43,14 @@ pub enum ConfigurationChange {
     NamespacesLoaded(Records),
 }
 
+/// On a leader, the names under which each member's first configuration differs from the baseline.
+#[derive(Default)]
+pub(super) struct Differences {
+    /// A member withdraws a report only with the current leader, so reports last for one term.
+    term: u64,
+    by_member: BTreeMap<MemberId, BTreeSet<Vec<u8>>>,
+}
+
 impl SystemRecords {
     /// The changes from now on. Each is the result of an administrator's command or signal.
     pub(crate) fn watch_configuration(&self) -> flume::Receiver<ConfigurationChange> {
@@ -62,9 +72,38 @@ impl SystemRecords {
         Replicated::of(&baseline, users, &settings.namespaces)
     }
 
+    /// Replaces a member's report of its differences. Returns those that all members have reported.
+    pub(crate) fn report_differences(
+        &self,
+        status: &Status,
+        from: MemberId,
+        mut names: BTreeSet<Vec<u8>>,
+    ) -> BTreeSet<Vec<u8>> {
+        let members = status.members.iter().filter(|each| !each.info.is_witness());
+        let members = Vec::from_iter(members.map(|each| each.id));
+        if !members.contains(&from) {
+            return BTreeSet::new();
+        }
+        let mut state = self.lock();
+        let Differences { term, by_member } = &mut state.differences;
+        if std::mem::replace(term, status.term) != status.term {
+            by_member.clear();
+        }
+        by_member.insert(from, names.clone());
+        let has_reported =
+            |id: &MemberId, name: &[u8]| by_member.get(id).is_some_and(|all| all.contains(name));
+        names.retain(|name| members.iter().all(|id| has_reported(id, name)));
+        names
+    }
+
     /// Notes that a member's edits have been applied.
     pub(crate) fn note_edits(&self, edits: &Edits) {
-        Arc::make_mut(&mut self.lock().baseline).note(edits);
+        let mut state = self.lock();
+        Arc::make_mut(&mut state.baseline).note(edits);
+        // Those reports were about the definitions that the edits have replaced.
+        for names in state.differences.by_member.values_mut() {
+            names.retain(|name| !edits.contains_key(name));
+        }
     }
 
     /// The users and roles that the configuration declared when it was last read or written.

@@ -66,6 +66,7 @@ struct State {
     is_after_gap: bool,
     /// Queries whose change cannot be made durable yet. At most one per connection.
     deferred: Vec<(CoreId, ReplyHandle)>,
+    differences: configuration::Differences,
 }
 
 /// The shared state that system records are made from and restored to.
@@ -126,6 +127,19 @@ impl Definitions {
         );
         records
     }
+}
+
+/// Only a standalone start fails. A member or replica may yet receive the namespace, and in a hot
+/// restart the previous process has already stopped.
+fn check_memcached_namespace(settings: &Settings) -> Result<(), SystemRecordError> {
+    let Err(error) = settings.check_memcached_namespace() else {
+        return Ok(());
+    };
+    if settings.is_replica_set() || settings.origin.is_some() || settings.stands_aside {
+        tracing::warn!("{error}; until then, the port refuses its clients");
+        return Ok(());
+    }
+    Err(SystemRecordError::Undefined(error.to_string()))
 }
 
 /// The writes and deletions that turn `before` into `after`.
@@ -252,6 +266,7 @@ impl SharedDefinitions<'_> {
                 .map_err(|why| SystemRecordError::Invalid(NAMESPACE.to_vec(), why))?;
             read_through::check(catalog.changes(), &next)
                 .map_err(|why| SystemRecordError::Invalid(b"changes".to_vec(), why))?;
+            check_memcached_namespace(&next)?;
             Ok(Arc::new(next))
         })?;
         self.catalog.replace(catalog);
@@ -279,7 +294,10 @@ impl SharedDefinitions<'_> {
         settings: &Arc<Settings>,
     ) -> Result<(), SystemRecordError> {
         let records = records::deserialize(bytes).ok_or(SystemRecordError::Truncated)?;
-        self.restore(&records, settings)
+        self.restore(&records, settings)?;
+        // This process may have a data directory, which the previous one did not.
+        self.records.lock().is_logged = false;
+        Ok(())
     }
 }
 

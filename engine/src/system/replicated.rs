@@ -2,7 +2,7 @@
 //! the records win over every node's configuration, so that a failover never changes who may do
 //! what. Only an [edit](persistence::records::edits) of a configuration changes them.
 
-use super::SharedDefinitions;
+use super::{SharedDefinitions, check_memcached_namespace};
 use config::settings::Settings;
 use persistence::records::catalog::Catalog;
 use persistence::records::merge::Baseline;
@@ -80,6 +80,7 @@ impl SharedDefinitions<'_> {
             if let Some(bytes) = stored_setting(stored, HLL_SPARSE_BYTES) {
                 next.pack_limits.hyperloglog = bytes as usize;
             }
+            check_memcached_namespace(&next)?;
             Ok(Arc::new(next))
         })?;
         self.catalog.replace(Catalog::from_records(stored)?);

@@ -4,6 +4,9 @@
 //! only one. An edit is therefore a difference from the *same member's* previous configuration,
 //! which it keeps in an [access file](crate::access_file). The first group's leader applies the
 //! edit, with the effect that [`merge`] gives it on a standalone server.
+//!
+//! A first start has no previous configuration. A difference from the replicated baseline may then
+//! be an edit or an outdated file, so it counts as an edit only once every member has it.
 
 use super::merge::{self, ACL_FILE, Baseline, REQUIREPASS};
 use super::{NAMESPACE, SystemRecordError, namespace_records};
@@ -72,6 +75,26 @@ impl Declared {
         edits
     }
 
+    /// The definitions of the replicated `baseline` that this configuration would edit.
+    pub fn differences(&self, baseline: &Records) -> Edits {
+        let has_users =
+            !self.baseline.acl.is_empty() || self.baseline.sources.contains_key(ACL_FILE);
+        // As on a standalone server, omitting a whole source removes nothing.
+        let is_omitted = |name: &[u8]| {
+            name == REQUIREPASS
+                || (!name.starts_with(NAMESPACE) && !has_users && baseline.contains_key(ACL_FILE))
+        };
+        let mut edits = self.edits_since(baseline);
+        edits.retain(|name, edit| edit.is_some() || !is_omitted(name));
+        definitions_in(baseline, edits)
+    }
+
+    /// Keeps the definitions that this configuration does not declare.
+    pub fn retain_differences(&self, definitions: &mut Edits) {
+        let own = self.baseline.records();
+        definitions.retain(|name, other| !self.is_same(name, other.as_ref(), own.get(name)));
+    }
+
     /// The edits since `previous` that the leader has yet to apply.
     pub fn pending_edits(&self, previous: &Records, leader: &Replicated) -> Edits {
         let mut edits = self.edits_since(previous);
@@ -111,6 +134,28 @@ impl Replicated {
             in_force,
         }
     }
+}
+
+/// What `records` has under the names of `edits`.
+pub fn definitions_in(records: &Records, mut edits: Edits) -> Edits {
+    for (name, definition) in &mut edits {
+        *definition = records.get(name).cloned();
+    }
+    edits
+}
+
+/// Splits edits into those of the default user, of the other users and roles, and of namespaces.
+/// Each part is valid or not as a whole.
+pub fn parts(mut edits: Edits) -> [Edits; 3] {
+    let namespaces = edits
+        .extract_if(.., |name, _| name.starts_with(NAMESPACE))
+        .collect();
+    let default = edits
+        .extract_if(.., |name, _| {
+            name == REQUIREPASS || name == DEFAULT_USER_RECORD
+        })
+        .collect();
+    [default, edits, namespaces]
 }
 
 /// The namespaces of `settings` with the edits. A removal leaves the data.

@@ -63,6 +63,9 @@ pub enum SystemRecordError {
     /// The records handed over in a hot restart are incomplete.
     #[error("the previous process sent incomplete system records")]
     Truncated,
+    /// The configuration needs a definition that the records lack.
+    #[error("{0}")]
+    Undefined(String),
 }
 
 pub fn namespace_records(namespaces: &Namespaces) -> Records {

@@ -9,10 +9,9 @@ use config::settings::Settings;
 use engine::shared_state::SharedState;
 use engine::system::ConfigurationChange;
 use persistence::access_file::{self, FILE_NAME};
-use persistence::records::edits::{Declared, Edits, Replicated};
+use persistence::records::edits::{Declared, Edits, Replicated, definitions_in, parts};
 use persistence::records::merge::Baseline;
 use shards::system::Records;
-use shards::wal::FeatureLevel;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,11 +20,17 @@ use wire::Value;
 
 /// While recovery has yet to lock the directory.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
-const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+/// The first pause between attempts. It doubles after each.
+const RETRY_INTERVAL_MIN: Duration = Duration::from_millis(100);
+/// A start or an election does not explain failures until the pause has grown to this.
+const RETRY_INTERVAL_MAX: Duration = Duration::from_secs(5);
 /// How soon the file gets a new encryption key.
 const KEY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// A start or an election explains fewer failures in a row.
-const FAILURES_BEFORE_WARNING: u32 = 100;
+
+/// The record of an access file whose member has yet to compare its first configuration.
+const UNCOMPARED: &[u8] = b"uncompared";
+/// The prefix of the records of [`Member::inherited`].
+const INHERITED: &[u8] = b"inherited/";
 
 #[derive(Debug, thiserror::Error)]
 enum SendError {
@@ -33,8 +38,6 @@ enum SendError {
     Leader(#[from] client::Error),
     #[error("this node has not joined its cluster")]
     NoMap,
-    #[error("they wait until this node leads, or until `corewheel cluster finalize-upgrade`")]
-    Level,
     #[error("cannot write {FILE_NAME}: {0}")]
     File(io::Error),
 }
@@ -43,8 +46,9 @@ struct Member {
     shared: Arc<SharedState>,
     settings: Arc<Settings>,
     dir: PathBuf,
-    /// It has no previous configuration, so it inherits the replica set's definitions.
-    is_new: bool,
+    /// The replica set's definitions from which its configuration has differed since its first
+    /// start. `None` until it has compared them.
+    inherited: Option<Edits>,
     /// The configuration without the edits that have yet to be sent.
     previous: Baseline,
     current: Declared,
@@ -76,7 +80,18 @@ impl Member {
             None
         });
         let is_new = stored.is_none();
-        let stored = Baseline::from_records(stored.unwrap_or_default());
+        let mut stored = stored.unwrap_or_default();
+        let is_compared = !is_new && stored.remove(UNCOMPARED).is_none();
+        let inherited = stored
+            .extract_if(.., |name, _| name.starts_with(INHERITED))
+            .map(|(name, value)| {
+                (
+                    name[INHERITED.len()..].to_vec(),
+                    (!value.is_empty()).then_some(value),
+                )
+            })
+            .collect();
+        let stored = Baseline::from_records(stored);
         let current = Declared::of(&settings, &stored);
         let previous = if is_new {
             current.baseline.clone()
@@ -87,7 +102,7 @@ impl Member {
             shared,
             settings,
             dir,
-            is_new,
+            inherited: is_compared.then_some(inherited),
             previous,
             current,
             saved: None,
@@ -95,26 +110,33 @@ impl Member {
     }
 
     fn run(mut self, changes: &flume::Receiver<ConfigurationChange>) {
-        let mut failures = 0;
+        let mut pause = RETRY_INTERVAL_MIN;
+        let mut has_warned = false;
         while !self.shared.is_stopping() {
-            let outcome = self.save().and_then(|()| self.send());
-            let change = match outcome.and_then(|()| self.save()) {
-                Ok(()) => {
-                    failures = 0;
-                    match self.settings.keys.newest() {
-                        Some(_) => changes.recv_timeout(KEY_CHECK_INTERVAL).ok(),
-                        None => changes.recv().ok(),
-                    }
+            let outcome = self.save().and_then(|()| self.compare());
+            let outcome = outcome.and_then(|()| self.send());
+            // Some edits may have been applied in spite of an error.
+            let outcome = self.save().and(outcome);
+            match &outcome {
+                Ok(()) => has_warned = false,
+                Err(error)
+                    if pause == RETRY_INTERVAL_MAX && !has_warned && !self.edits().is_empty() =>
+                {
+                    has_warned = true;
+                    tracing::warn!("the edits of users or namespaces are pending: {error}");
                 }
-                Err(error) => {
-                    failures = u32::saturating_add(failures, 1);
-                    if failures == FAILURES_BEFORE_WARNING && !self.is_new {
-                        tracing::warn!("the edits of users or namespaces are pending: {error}");
-                    }
-                    changes.recv_timeout(RETRY_INTERVAL).ok()
-                }
+                Err(_) => {}
+            }
+            let change = if outcome.is_err() || !self.is_settled() {
+                changes.recv_timeout(pause).ok()
+            } else if self.settings.keys.newest().is_some() {
+                changes.recv_timeout(KEY_CHECK_INTERVAL).ok()
+            } else {
+                changes.recv().ok()
             };
+            pause = RETRY_INTERVAL_MAX.min(2 * pause);
             for change in change.into_iter().chain(changes.try_iter()) {
+                pause = RETRY_INTERVAL_MIN;
                 self.note(change);
             }
         }
@@ -143,7 +165,17 @@ impl Member {
 
     fn save(&mut self) -> Result<(), SendError> {
         let keys = &self.shared.settings.get(&self.settings).keys;
-        let wanted = (self.previous.records(), keys.newest());
+        let mut records = self.previous.records();
+        match &self.inherited {
+            None => records.extend([(UNCOMPARED.to_vec(), Vec::new())]),
+            Some(inherited) => records.extend(inherited.iter().map(|(name, value)| {
+                (
+                    [INHERITED, name].concat(),
+                    value.clone().unwrap_or_default(),
+                )
+            })),
+        }
+        let wanted = (records, keys.newest());
         if self.saved.as_ref() != Some(&wanted) {
             access_file::save(&self.dir, keys, &wanted.0).map_err(SendError::File)?;
             self.saved = Some(wanted);
@@ -151,35 +183,79 @@ impl Member {
         Ok(())
     }
 
-    fn send(&mut self) -> Result<(), SendError> {
-        if self.is_new && !self.previous.records().is_empty() {
-            self.warn_of_differences()?;
+    fn edits(&self) -> Edits {
+        self.current.edits_since(&self.previous.records())
+    }
+
+    fn is_settled(&self) -> bool {
+        self.inherited.as_ref().is_some_and(Edits::is_empty)
+    }
+
+    /// Turns the differences of the first configuration into edits, once every member has them.
+    fn compare(&mut self) -> Result<(), SendError> {
+        if self.is_settled() {
+            return Ok(());
         }
-        self.is_new = false;
-        if !self
-            .current
-            .edits_since(&self.previous.records())
-            .is_empty()
-        {
-            self.send_edits()?;
+        let mut client = self.connect()?;
+        let baseline = replicated(&mut client)?.baseline;
+        let is_first = self.inherited.is_none();
+        let mut inherited = self.inherited.clone().unwrap_or_else(|| {
+            let edits = self.edits();
+            let mut differences = self.current.differences(&baseline);
+            differences.retain(|name, _| !edits.contains_key(name));
+            differences
+        });
+        // A later edit by any member settles the question.
+        inherited.retain(|name, definition| baseline.get(name) == definition.as_ref());
+        self.current.retain_differences(&mut inherited);
+        if !is_first || !inherited.is_empty() {
+            let common = self.report(&mut client, &inherited)?;
+            let is_common = |name: &[u8]| common.parts().iter().any(|each| each.bytes() == name);
+            let replaced = inherited
+                .extract_if(.., |name, _| is_common(name))
+                .collect();
+            self.previous.note(&replaced);
         }
-        self.previous = self.current.baseline.clone();
+        if is_first && !inherited.is_empty() {
+            tracing::warn!(
+                "this node inherits the replica set's definitions, and ignores its configured {} \
+                 until that is edited, or until no member is configured with the inherited one",
+                names(&inherited)
+            );
+        }
+        self.inherited = Some(inherited);
         Ok(())
     }
 
-    fn warn_of_differences(&self) -> Result<(), SendError> {
-        let leader = replicated(&mut self.connect()?)?;
-        let edits = self.current.edits_since(&self.previous.records());
-        let mut ignored = self.current.edits_since(&leader.baseline);
-        ignored.retain(|name, definition| definition.is_some() && !edits.contains_key(name));
-        if !ignored.is_empty() {
-            tracing::warn!(
-                "this node inherits the replica set's definitions, and ignores its configured {} \
-                 until that is edited",
-                names(&ignored)
-            );
+    /// Returns the names that all members have reported.
+    fn report(&self, leader: &mut AdminClient, differences: &Edits) -> Result<Value, SendError> {
+        let handle = self.shared.replica_set.handle();
+        let id = handle.ok_or(SendError::NoMap)?.status().id.0.to_string();
+        let mut request: Vec<&[u8]> = vec![b"GATEWAY", b"ACCESS", b"DIFFERS", id.as_bytes()];
+        request.extend(differences.keys().map(Vec::as_slice));
+        Ok(leader.ask(&request)?)
+    }
+
+    fn send(&mut self) -> Result<(), SendError> {
+        let mut unsent = Edits::new();
+        let mut outcome = Ok(());
+        let edits = self.edits();
+        match self.send_edits(&edits) {
+            // One refused edit must not keep a replaced password or a removed user in force.
+            Err(SendError::Leader(client::Error::Server(_))) => {
+                for part in parts(edits) {
+                    if let Err(error) = self.send_edits(&part) {
+                        outcome = Err(error);
+                        unsent.extend(part);
+                    }
+                }
+            }
+            sent => sent?,
         }
-        Ok(())
+        let unedited = definitions_in(&self.previous.records(), unsent);
+        self.previous = self.current.baseline.clone();
+        self.previous.note(&unedited);
+        outcome
     }
 
     fn connect(&self) -> Result<AdminClient, SendError> {
@@ -187,20 +263,22 @@ impl Member {
             return Err(SendError::NoMap);
         }
         let socket = self.settings.door.as_ref().ok_or(client::Error::Closed)?;
-        let may_forward = self.shared.feature_level() >= FeatureLevel::V7;
         match AdminClient::connect_to_other_leader(socket)? {
             None => Ok(AdminClient::connect(socket)?),
-            Some(leader) if may_forward => Ok(leader),
-            Some(_) => Err(SendError::Level),
+            Some(leader) => Ok(leader),
         }
     }
 
-    fn send_edits(&self) -> Result<(), SendError> {
+    fn send_edits(&self, wanted: &Edits) -> Result<(), SendError> {
+        if wanted.is_empty() {
+            return Ok(());
+        }
         let mut client = self.connect()?;
         let leader = replicated(&mut client)?;
-        let edits = self
+        let mut edits = self
             .current
             .pending_edits(&self.previous.records(), &leader);
+        edits.retain(|name, _| wanted.contains_key(name));
         if edits.is_empty() {
             tracing::info!("another member has applied the configuration's edits");
             return Ok(());

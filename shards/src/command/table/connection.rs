@@ -126,7 +126,7 @@ const GATEWAY: &[Row] = &[
         .attributes(&[Attribute::NeedsLeader])
         .is_secret(|_, index| index > 2)
         .docs(
-            "(GET | SET name definition [name definition...])",
+            "(GET | DIFFERS member [name...] | SET name definition [name definition...])",
             "Applies the edits of a member's configured users, password and namespaces.",
         ),
     Row::new("gateway|as", -4, Engine)
