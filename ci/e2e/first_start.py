@@ -2,13 +2,15 @@
 
 import os
 import shutil
+import signal
 import subprocess
 import tempfile
 import unittest
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import chdir, contextmanager
 from pathlib import Path
 
+from e2e.warm_copies import restarted
 from judge import resp
 from judge.polling import wait_for
 from judge.ports import reserve_ports
@@ -138,8 +140,47 @@ class FirstStart(unittest.TestCase):
 
     def test_needs_a_directory(self) -> None:
         self.prepare({"dump.rdb": rdb(b"v")})
-        self.conf.write_text("timeout 0\n")
+        self.conf.write_text('save ""\n')
         self.assertIn("--dir .", self.refusal())
+
+    def test_stores_in_the_working_directory(self) -> None:
+        self.enterContext(chdir(self.dir))
+        self.conf.write_text('save ""\nappendonly no\n')
+        with self.serve() as client:
+            for command in ("SET k v", "KV.PUT /k v", "ACL SETUSER app on >pw"):
+                client.call(*command.split())
+            self.assertEqual(self.files(), {})
+            self.conf.write_text("timeout 0\n")
+            with restarted(self.server):
+                client.call("SET", "later", "v")
+                second = subprocess.run(self.command(), capture_output=True, text=True, timeout=120, check=False)
+                self.assertRegex(second.stderr, r'(?s)another process is using.*--save ""')
+        with self.serve() as client:
+            self.assertEqual(client.call("MGET", "k", "later"), [b"v", b"v"])
+            self.assertEqual((client.call("KV.GET", "/k")[1], client.call("ACL", "USERS")), (b"v", [b"app", b"default"]))
+            self.conf.write_text('save ""\n')
+            os.kill(self.server.pid, signal.SIGUSR2)
+            wait_for("the refusal", lambda: "no longer has the data directory" in self.server.log())
+
+    def test_refuses_files_that_changed_since(self) -> None:
+        self.prepare({"dump.rdb": rdb(b"first")})
+        dump, record = self.dir / "dump.rdb", self.dir / "corewheel.redis-files"
+        os.utime(dump, (1_700_000_000, 1_700_000_000))
+        with self.serve():
+            self.assertEqual(record.read_text(), "corewheel redis-files 1\n34 1700000000000 dump.rdb\n")
+        # An earlier release has left no record.
+        record.unlink()
+        with self.serve():
+            record.unlink()
+        os.utime(dump, (1_600_000_000, 1_600_000_000))
+        self.assertIn("dump.rdb has changed", self.refusal())
+        with self.serve("--load-redis-data", "no") as client:
+            self.assertEqual(client.call("GET", "k0"), b"first")
+        (self.dir / "appendonlydir").mkdir()
+        for path in (dump, self.dir / "appendonlydir/appendonly.aof.1.base.rdb"):
+            path.write_bytes(rdb(b"later"))
+            self.assertRegex(self.refusal(), rf"(?s){path.name} has changed.*empty directory")
+            path.unlink()
 
     def test_waits_until_redis_has_stopped(self) -> None:
         self.prepare({"dump.rdb": rdb(b"v")})
@@ -179,7 +220,11 @@ class FirstStart(unittest.TestCase):
         (self.dir / STAGING / "log").mkdir(parents=True)
         for name in ("node", "snap"):
             (self.dir / name).rename(self.dir / STAGING / name)
-        (self.dir / "dump.rdb").write_bytes(rdb(b"second"))
+        # Only a second load would notice this change.
+        dump = self.dir / "dump.rdb"
+        before = dump.stat()
+        dump.write_bytes(rdb(b"other"))
+        os.utime(dump, ns=(before.st_atime_ns, before.st_mtime_ns))
         with self.serve() as client:
             self.assertEqual(client.call("GET", "k0"), b"first")
         self.assertFalse((self.dir / STAGING).exists())

@@ -40,7 +40,7 @@ Login = tuple[str, str] | None
 def serve(root: Path, *flags: str, variables: dict[str, str] | None = None) -> Iterator[resp.Client]:
     command = [COREWHEEL, "server", *flags, "--cores", "0"]
     environment = os.environ | (variables or {})
-    with (root / "log").open("a") as log, subprocess.Popen(command, cwd=root, env=environment, stdout=log, stderr=log) as process:
+    with (root / "output").open("a") as log, subprocess.Popen(command, cwd=root, env=environment, stdout=log, stderr=log) as process:
         try:
             wait_for("readiness", lambda: b" 200 " in exchange(LOOPBACK, HTTP, http("GET /readyz")))
             with resp.Client(RESP) as client:
@@ -272,7 +272,7 @@ def peers_without_a_secret_share_an_account(root: Path) -> None:
                 finally:
                     os.seteuid(0)
                     joiner.terminate()
-    assert "another account" in (root / "log").read_text()
+    assert "another account" in (root / "output").read_text()
 
 
 def a_certificate_does_not_protect_plaintext_memcached(root: Path) -> None:
@@ -354,7 +354,7 @@ def no_source_drops_the_password_of_another(root: Path) -> None:
         ("requirepass line", ["--requirepass-file", "password"], {}, "from-file"),
         ("user default on nopass ~* +@all", ["--requirepass", "flag"], {}, "flag"),
     ):
-        (root / "redis.conf").write_text(lines)
+        (root / "redis.conf").write_text(f'{lines}\nsave ""')
         with serve(root, "redis.conf", *flags, variables=variables) as client:
             assert "NOAUTH" in client.call("GET", "k"), lines
             assert client.call("AUTH", password) == b"OK", lines

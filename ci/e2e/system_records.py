@@ -169,7 +169,7 @@ def an_applied_configuration_is_not_applied_again(root: Path) -> None:
 
 def a_reload_applies_only_what_was_edited(root: Path) -> None:
     config = root / "redis.conf"
-    template = 'history-max-percent 5\nnamespaces "1 name=shop max-keys=1; 2 name={}"\n'
+    template = 'save ""\nhistory-max-percent 5\nnamespaces "1 name=shop max-keys=1; 2 name={}"\n'
     config.write_text(template.format("log"), encoding="utf-8")
     with server("--config", config) as target, target.client() as client:
         wait_strictly("the startup banner", lambda: "durability " in target.log())

@@ -349,7 +349,7 @@ mod tests {
 
     #[test]
     fn an_invalid_change_does_not_affect_the_others() {
-        let mut process = Process::start("invalid", "timeout 1");
+        let mut process = Process::start("invalid", "save \"\"");
         let change = |(name, value): (&str, &str)| RuntimeChange {
             name: name.to_owned(),
             value: value.to_owned(),

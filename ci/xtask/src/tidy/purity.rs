@@ -64,6 +64,7 @@ const PURE: &[Pure] = &[
             "engine/src/bin/corewheel/hot_restart/spool.rs",
             "engine/src/bin/corewheel/import_expiry.rs",
             "engine/src/bin/corewheel/main.rs",
+            "engine/src/bin/corewheel/redis_files.rs",
             "engine/config/src/args/mod.rs",
             "engine/config/src/args/warnings.rs",
             "engine/config/src/baseline.rs",

@@ -76,13 +76,17 @@ impl ServerOptions {
         if sources.has_redis_conf() {
             settings.debug_command = "no".to_owned();
         }
-        // Redis persists to the working directory by default.
-        let wants_persistence = sources
-            .directive("appendonly")
-            .is_some_and(|value| value.eq_ignore_ascii_case("yes"))
-            || sources
+        // Redis persists to the working directory, and has `save` rules by default.
+        let has_save_rules = match sources.has_redis_conf() {
+            true => sources.text("save") != Some(""),
+            false => sources
                 .directive("save")
-                .is_some_and(|rules| !rules.is_empty());
+                .is_some_and(|rules| !rules.is_empty()),
+        };
+        let wants_persistence = has_save_rules
+            || sources
+                .directive("appendonly")
+                .is_some_and(|value| value.eq_ignore_ascii_case("yes"));
         if wants_persistence && sources.get("dir").is_none() {
             keep(&mut self.dir, ".".into());
         }

@@ -12,7 +12,7 @@ pub use super::ConfigError;
 pub(crate) use apply::{known_names, settings_from};
 pub use command_line::{LoadedConfig, ServerArgs};
 pub use fixed::{FIXED, Fixed, StartupOptions};
-pub use redis_data::redis_data_to_load;
+pub use redis_data::{redis_data_to_load, redis_files};
 pub use sources::{ConfigSources, Source};
 pub use warnings::memory_warning;
 

@@ -81,19 +81,40 @@ pub fn redis_data_to_load(
     Ok(Some(path))
 }
 
+/// The paths in `dir` at which Redis would have its data with this configuration.
+pub fn redis_files(dir: &Path, sources: &ConfigSources) -> Vec<PathBuf> {
+    let parts = aof_folder(dir, sources).read_dir().into_iter().flatten();
+    let name = aof_name(sources);
+    // Servers with different file names can share the folder.
+    let parts = parts
+        .flatten()
+        .filter(|part| part.file_name().to_string_lossy().starts_with(name));
+    let mut paths = Vec::from_iter(parts.map(|part| part.path()));
+    paths.push(dir.join(name));
+    paths.extend(find_rdb(dir, sources));
+    paths.sort();
+    paths
+}
+
 fn find_rdb(dir: &Path, sources: &ConfigSources) -> Option<PathBuf> {
     Some(dir.join(file_name(sources, "dbfilename", "dump.rdb"))).filter(|path| exists(path))
 }
 
 /// The manifest of Redis 7, or else the single file of earlier versions.
 fn find_aof(dir: &Path, sources: &ConfigSources) -> Option<PathBuf> {
-    let name = file_name(sources, "appendfilename", "appendonly.aof");
-    let manifest = dir
-        .join(file_name(sources, "appenddirname", "appendonlydir"))
-        .join(format!("{name}.manifest"));
+    let name = aof_name(sources);
+    let manifest = aof_folder(dir, sources).join(format!("{name}.manifest"));
     [manifest, dir.join(name)]
         .into_iter()
         .find(|path| exists(path))
+}
+
+fn aof_name(sources: &ConfigSources) -> &str {
+    file_name(sources, "appendfilename", "appendonly.aof")
+}
+
+fn aof_folder(dir: &Path, sources: &ConfigSources) -> PathBuf {
+    dir.join(file_name(sources, "appenddirname", "appendonlydir"))
 }
 
 /// `CONFIG GET` reports these names as empty, which therefore means the default.

@@ -51,11 +51,6 @@ pub(super) fn collect(settings: &Settings, sources: &ConfigSources) -> Vec<Strin
             "the memcached settings have no effect without memcached-port",
         ),
         (
-            sources.has_redis_conf() && settings.dir.is_none() && !is_set_to("save", ""),
-            "nothing is persisted because dir is not set; Redis would save snapshots in the \
-             working directory",
-        ),
-        (
             is_set_to("aof-load-truncated", "no") && has_wal,
             "aof-load-truncated: a torn, unsynced WAL tail is always discarded; missing synced \
              data always prevents startup",

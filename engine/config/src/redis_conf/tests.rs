@@ -176,6 +176,8 @@ fn directives_and_flags_have_their_redis_meaning() {
             "batch",
         ),
         ("", "--appendonly yes", "dir", "."),
+        ("port 7000", "", "dir", "."),
+        ("appendonly no", "", "snapshot-interval-s", "60"),
         (
             "namespaces \"20 name=shop\"",
             "--databases 32",
@@ -217,6 +219,9 @@ fn directives_and_flags_have_their_redis_meaning() {
         b"a b!#"
     );
     assert_eq!(password(&settings("", "--requirepass 'a \"b'")), b"a \"b");
+    assert_eq!(settings("appendonly no\nsave \"\"", "").dir, None);
+    assert_eq!(settings("port 7000", "--save ''").dir, None);
+    assert_eq!(settings("port = 7000", "--config-format toml").dir, None);
     assert!(!settings("port 0\nunixsocket $DIR/socket", "").has_plain_port());
     assert_eq!(
         settings("user a on\nuser b on", "--user c on ~*")

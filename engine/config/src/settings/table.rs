@@ -260,7 +260,8 @@ pub static SETTINGS: &[Setting] = &[
     },
     Setting {
         name: "dir",
-        summary: "Data directory for the WAL and snapshots. Without it, nothing is persisted.",
+        summary: "Data directory for the WAL and snapshots. Without it or a redis.conf, nothing \
+            is persisted.",
         kind: Text("a path"),
         get: |s| {
             s.dir

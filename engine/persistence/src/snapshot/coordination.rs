@@ -213,7 +213,7 @@ impl Snapshots {
     }
 
     /// The number of snapshots finished or failed.
-    pub(crate) fn ended(&self) -> u64 {
+    pub fn ended(&self) -> u64 {
         self.ended.load(Ordering::Acquire)
     }
 

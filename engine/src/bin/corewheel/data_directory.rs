@@ -4,6 +4,7 @@
 //! That server saves a snapshot in a [staging folder](tools::import::staging), and the real server
 //! then recovers it like any other.
 
+use crate::redis_files::RedisFiles;
 use crate::sd_notify;
 use config::args::{ConfigSources, ServerConfig, human_bytes, redis_data_to_load};
 use config::durability::{DurabilityPolicy, Level};
@@ -29,22 +30,46 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 pub(crate) fn prepare(
     config: &ServerConfig,
     sources: &ConfigSources,
+    is_dir_named: bool,
 ) -> Result<(), Box<dyn Error>> {
     let settings = &config.settings;
-    let directory = settings.dir.as_ref().map(DataDir::new);
-    if let Some(directory) = &directory {
-        staging::recover(directory)?;
-        require_disk_limit(settings, directory)?;
-    }
-    // Recovery reports a directory that has data but no `node` file.
-    let unused = directory.filter(|directory| !directory.is_used());
-    let Some((source, directory)) = redis_data_to_load(settings, sources)?.zip(unused) else {
+    let Some(directory) = settings.dir.as_ref().map(DataDir::new) else {
+        // This refuses to leave Redis's data behind.
+        redis_data_to_load(settings, sources)?;
         return Ok(());
     };
-    load_redis_data(config, &source, directory).map_err(|why| {
+    if !is_dir_named {
+        require_working_directory(&directory)?;
+    }
+    staging::recover(&directory)?;
+    require_disk_limit(settings, &directory)?;
+    let files = RedisFiles::of(&directory, sources)?;
+    if settings.load_redis_data != LoadRedisData::No {
+        files.require_unchanged()?;
+    }
+    // Recovery reports a directory that has data but no `node` file.
+    let Some(source) = redis_data_to_load(settings, sources)?.filter(|_| !directory.is_used())
+    else {
+        if !files.is_recorded() {
+            let _lock = staging::lock(&directory)?;
+            files.record()?;
+        }
+        return Ok(());
+    };
+    load_redis_data(config, &source, directory, &files).map_err(|why| {
         let advice = "The server did not start, and the Redis files are unchanged. To start \
             without them, pass --load-redis-data no.";
         format!("cannot load {}: {why}\n  {advice}", source.display()).into()
+    })
+}
+
+/// Explains the failure if the directory is only Redis's default, and is read-only or in use.
+fn require_working_directory(directory: &DataDir) -> Result<(), String> {
+    staging::lock(directory).map(drop).map_err(|why| {
+        format!(
+            "{why}\n  Like Redis, this configuration stores its data in the working directory. \
+             Choose another with --dir, or store nothing with --save \"\" --appendonly no."
+        )
     })
 }
 
@@ -68,6 +93,7 @@ fn load_redis_data(
     config: &ServerConfig,
     source: &Path,
     directory: DataDir,
+    files: &RedisFiles,
 ) -> Result<(), Box<dyn Error>> {
     let settings = &config.settings;
     require_free_addresses(settings)?;
@@ -78,6 +104,7 @@ fn load_redis_data(
     );
     sd_notify::notify("STATUS=loading the Redis data");
     let (loaded, used_bytes) = without_info_logs(|| load_into(config, source, staging.folder()))?;
+    files.record()?;
     staging.commit()?;
     loaded
         .skipped

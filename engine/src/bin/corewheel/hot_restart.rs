@@ -23,6 +23,7 @@ use engine::net::hot_restart::{RestartMessage, TransferredClient};
 use engine::runtime::server::Server;
 use engine::shared_state::SharedState;
 use netio::{FdChannel, Listen, Process, inherited_listeners};
+use persistence::data_dir::DataDir;
 use persistence::snapshot::AfterSave;
 use spool::Spool;
 use std::ffi::OsString;
@@ -332,6 +333,7 @@ pub(crate) fn start(
     baseline: &SettingsBaseline,
 ) -> Result<(Server, Predecessor), String> {
     let mut predecessor = Predecessor::inherit_listeners(&mut config)?;
+    check_directory(&config.settings, predecessor.keys.is_none())?;
     let start = |config| crate::start(config).map_err(|failure| failure.to_string());
     let Some(keys) = predecessor.keys.take() else {
         let handover = predecessor.take_over()?;
@@ -366,8 +368,38 @@ pub(crate) fn start(
             .map_err(|error| error.to_string())?;
     }
     server.shared.lead_after(handover.final_offset)?;
+    if server.settings.dir.is_some()
+        && let Err(why) = save_received(&server.shared)
+    {
+        tracing::error!("hot restart: cannot save the received data; run SAVE: {why}");
+    }
     handover.admit_clients(&server.shared)?;
     Ok((server, predecessor))
+}
+
+/// Fails if this process would drop the stored data, or replace another server's.
+fn check_directory(settings: &Settings, predecessor_has_dir: bool) -> Result<(), String> {
+    match &settings.dir {
+        None if predecessor_has_dir => {
+            Err("the configuration no longer has the data directory; set dir".to_owned())
+        }
+        Some(dir) if !predecessor_has_dir && DataDir::new(dir).is_used() => Err(format!(
+            "{} has the data of another server; set dir to an empty directory",
+            dir.display()
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// Takes a snapshot, because the versioned stores of an in-memory predecessor are not in the WAL.
+fn save_received(shared: &SharedState) -> Result<(), String> {
+    let snapshots = &shared.snapshots;
+    let mut number: Option<u64> = None;
+    while number.is_none_or(|number| snapshots.ended() < number) && !shared.is_stopping() {
+        number = number.or_else(|| snapshots.want(false));
+        thread::sleep(POLL_INTERVAL);
+    }
+    snapshots.progress().failure.map_or(Ok(()), Err)
 }
 
 /// The process being replaced.

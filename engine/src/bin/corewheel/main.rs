@@ -20,6 +20,7 @@ mod healthcheck;
 mod help;
 mod hot_restart;
 mod import_expiry;
+mod redis_files;
 mod reload;
 mod replay_server;
 mod request_logs;
@@ -299,7 +300,8 @@ fn run_server(args: ServerArgs, is_daemon_child: bool) -> ExitCode {
         .iter()
         .for_each(|warning| tracing::warn!("{warning}"));
     // In a hot restart, the previous process has prepared the directory and still uses it.
-    if !take_over && let Err(why) = data_directory::prepare(&config, &sources) {
+    let is_dir_named = args.source_of("dir", &sources).is_some();
+    if !take_over && let Err(why) = data_directory::prepare(&config, &sources, is_dir_named) {
         return complain(EXIT_FAILED, &why);
     }
     if let Err(why) = request_logs::check(&config) {

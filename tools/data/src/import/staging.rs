@@ -123,7 +123,10 @@ fn sync(folder: &Path) -> io::Result<()> {
 }
 
 /// Takes the lock that a running server holds.
-fn lock(directory: &DataDir) -> Result<File, String> {
+///
+/// # Errors
+/// If another process has it, or the directory is not writable.
+pub fn lock(directory: &DataDir) -> Result<File, String> {
     let root = directory.root();
     let opened = File::options()
         .append(true)
@@ -142,8 +145,5 @@ fn lock(directory: &DataDir) -> Result<File, String> {
 }
 
 fn failed(root: &Path, error: &io::Error) -> String {
-    format!(
-        "cannot store the imported data in {}: {error}",
-        root.display()
-    )
+    format!("cannot store data in {}: {error}", root.display())
 }
