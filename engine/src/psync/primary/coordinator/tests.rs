@@ -458,6 +458,8 @@ fn a_failover_waits_for_the_last_admitted_write() {
     coordinator.on_ack(replica(1), u64::MAX);
     coordinator.on_pieces(CoreId(0), writes(0, "admitted "));
     coordinator.on_drained(1);
+    coordinator.poll(MonotonicNs(1));
+    assert_eq!(drain(&mut coordinator).1, "@0 admitted ");
     fence(&mut coordinator);
     assert!(coordinator.take_events().is_empty());
     coordinator.on_ack(replica(1), u64::MAX);
