@@ -308,7 +308,6 @@ STYLE_TEMPLATES = """
 '-1 {2:03 day}'::interval
 """.strip().splitlines()
 
-# PostgreSQL answers these. We must refuse them with 0A000.
 # What random samples seldom reach.
 CORNERS = [
     "date_part('epoch', '12:34:56.789-08:30'::timetz)",
@@ -325,10 +324,15 @@ CORNERS = [
     r"regexp_match('aaé', '\y(a+?|b)')",
     r"regexp_match('aaé', '\y(b*){0}a+?')",
     r"regexp_match('aaé', '(?=a*)(a+)+?')",
+    "substring('aaa' FROM '(a+?){0,2}')",
+    "regexp_match('abcd', '(?=a)(a|ab)(c|bcd)(d*)')",
+    r"regexp_match('abcdé', '\y(a|ab)(c|bcd)(d*)')",
+    r"regexp_match('abcdab', '(a|ab)(c|bcd)(d*).*\1')",
+    r"'aaba' ~ '^((a*)(a*))b\2$'",
 ]
+# PostgreSQL answers these. We must refuse them with 0A000.
 UNSUPPORTED = [
     "'<a/>'::xml",
-    "substring('aaa' FROM '(a+?){0,2}')",
     "to_tsvector('yiddish', 'a')",
 ]
 

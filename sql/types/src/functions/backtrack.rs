@@ -1,26 +1,26 @@
-//! Finds the matches of a regular expression that a DFA cannot: one with back references, or one
-//! with lookaround whose groups are needed.
+//! Finds where the matches of a regular expression start and end, if a DFA cannot: with back
+//! references, lookaround, or the boundaries of Unicode words.
 //!
-//! It searches the paths through the NFA depth first, and remembers where it has been. The match
-//! has the length that PostgreSQL prefers. If several paths give that, the groups are those of the
-//! first, where earlier alternatives come first.
+//! It searches the paths through the NFA depth first, and remembers where it has been.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::rc::Rc;
 
 use regex_automata::nfa::thompson::State;
 use regex_automata::util::primitives::StateID;
 
 use super::lookaround::{Group, Lookaround, Search, consume};
-use super::submatch::Captures;
+use super::submatch::{Captures, Submatcher};
 use crate::limits::check_size;
 use crate::{Env, Error, Result};
 
 const VISITS_RETAINED_MAX: usize = 100_000;
 
-/// The start and the end of each group.
+/// The start and the end of each group that a back reference names.
 type Slots = Rc<[Option<usize>]>;
 
+/// Equal threads have the same future.
+#[derive(Clone, PartialEq, Eq, Hash)]
 struct Thread {
     state: StateID,
     position: usize,
@@ -31,72 +31,75 @@ pub(super) struct Backtracker<'a> {
     regex: &'a Lookaround,
     search: Search<'a>,
     text: &'a str,
-    /// The slots of the groups that back references name. Two threads that agree in these, and in
-    /// their state and position, have the same future.
+    /// The numbers of the groups that have slots.
     referenced: Vec<usize>,
-    visited: HashSet<(StateID, usize, Vec<Option<usize>>)>,
+    visited: HashSet<Thread>,
     pending: Vec<Thread>,
 }
 
 impl<'a> Backtracker<'a> {
     pub(super) fn new(regex: &'a Lookaround, text: &'a str, env: &'a dyn Env) -> Result<Self> {
-        let numbers = regex.whole.groups.iter().filter_map(|group| match group {
-            Group::BackReference(number) => Some(number),
-            _ => None,
-        });
         Ok(Self {
             regex,
-            search: Search::new(regex, text, env)?,
+            search: Search::new(Some(regex), text, env)?,
             text,
-            referenced: numbers
-                .flat_map(|number| [2 * number, 2 * number + 1])
+            referenced: BTreeSet::from_iter(regex.references())
+                .into_iter()
                 .collect(),
             visited: HashSet::new(),
             pending: Vec::new(),
         })
     }
 
-    /// The first match that starts at `from` or later.
-    pub(super) fn find(&mut self, from: usize) -> Result<Option<Captures>> {
+    /// The first match that starts at `from` or later. PostgreSQL does not try every path for a
+    /// back reference, so a span counts only if `submatcher` can divide it.
+    pub(super) fn find(
+        &mut self,
+        from: usize,
+        submatcher: &Submatcher,
+    ) -> Result<Option<Captures>> {
         self.visited = HashSet::new();
         for start in (from..=self.text.len()).filter(|at| self.text.is_char_boundary(*at)) {
-            if let Some(Thread {
-                position, slots, ..
-            }) = self.best_from(start)?
-            {
-                let groups = slots.chunks(2).skip(1).map(|ends| Some(ends[0]?..ends[1]?));
-                return Ok(Some(
-                    [Some(start..position)].into_iter().chain(groups).collect(),
-                ));
-            }
+            let mut ends = self.ends_from(start)?;
             // What failed from this start fails from the next too, but is not worth much memory.
-            if self.visited.len() > VISITS_RETAINED_MAX {
+            if !ends.is_empty() || self.visited.len() > VISITS_RETAINED_MAX {
                 self.visited.clear();
+            }
+            if !submatcher.is_lazy() {
+                ends.reverse();
+            }
+            for end in ends {
+                if let Some(captures) = submatcher.divide(&mut self.search, start..end)? {
+                    return Ok(Some(captures));
+                }
             }
         }
         Ok(None)
     }
 
-    fn best_from(&mut self, start: usize) -> Result<Option<Thread>> {
+    /// In ascending order.
+    fn ends_from(&mut self, start: usize) -> Result<Vec<usize>> {
         let nfa = &self.regex.whole.nfa;
-        let mut best: Option<Thread> = None;
+        let mut ends = BTreeSet::new();
         self.pending.push(Thread {
             state: nfa.start_anchored(),
             position: start,
-            slots: vec![None; 2 * (self.regex.captures + 1)].into(),
+            slots: vec![None; 2 * self.referenced.len()].into(),
         });
         while let Some(thread) = self.pending.pop() {
             self.search.progress.step()?;
-            if !matches!(nfa.state(thread.state), State::Match { .. }) {
+            if matches!(nfa.state(thread.state), State::Match { .. }) {
+                ends.insert(thread.position);
+            } else {
                 self.advance(thread)?;
-            } else if best.as_ref().is_none_or(|best| {
-                let is_shorter = thread.position < best.position;
-                thread.position != best.position && is_shorter == self.regex.is_lazy
-            }) {
-                best = Some(thread);
             }
         }
-        Ok(best)
+        Ok(ends.into_iter().collect())
+    }
+
+    /// The first of a group's two slots.
+    fn slot_of(&self, number: usize) -> Option<usize> {
+        Some(2 * self.referenced.binary_search(&number).ok()?)
     }
 
     fn advance(&mut self, thread: Thread) -> Result<()> {
@@ -143,11 +146,7 @@ impl<'a> Backtracker<'a> {
     }
 
     fn branch(&mut self, thread: Thread, alternatives: &[StateID]) -> Result<()> {
-        let referenced = self.referenced.iter().map(|slot| thread.slots[*slot]);
-        if self
-            .visited
-            .insert((thread.state, thread.position, referenced.collect()))
-        {
+        if self.visited.insert(thread.clone()) {
             let entries = self.visited.len() + self.pending.len();
             check_size(entries * (size_of::<Thread>() + size_of_val(&*thread.slots)))?;
             self.pending
@@ -168,8 +167,8 @@ impl<'a> Backtracker<'a> {
     ) -> Result<Option<Thread>> {
         let expression = &self.regex.whole;
         match expression.groups[group] {
-            Group::Capture(number) => {
-                let slot = 2 * number + usize::from(!is_opening);
+            Group::Capture(number) if let Some(first) = self.slot_of(number) => {
+                let slot = first + usize::from(!is_opening);
                 Rc::make_mut(&mut thread.slots)[slot] = Some(thread.position);
             }
             Group::Constraint(number) if is_opening => {
@@ -179,10 +178,11 @@ impl<'a> Backtracker<'a> {
                     .then_some(thread));
             }
             Group::BackReference(number) if is_opening => {
-                let ends = thread.slots[2 * number].zip(thread.slots[2 * number + 1]);
+                let first = self.slot_of(number).expect("the group is referenced");
+                let ends = thread.slots[first].zip(thread.slots[first + 1]);
                 let captured = ends.and_then(|(start, end)| self.text.get(start..end));
                 let rest = &self.text[thread.position..];
-                let Some(length) = captured.and_then(|text| self.regex.repeats(text, rest)) else {
+                let Some(length) = captured.and_then(|text| self.search.repeats(text, rest)) else {
                     return Ok(None);
                 };
                 thread.position += length;

@@ -4,15 +4,16 @@
 //! Each constraint is compiled by itself, and is an empty group in the expression around it. The
 //! NFA of that expression is simulated here, and passes through such a group only where its
 //! constraint holds. A lookahead can make the search quadratic. `backtrack` runs the same NFA to
-//! find groups and to follow back references.
+//! follow back references, and `submatch` runs those of subexpressions in both directions.
 
+use std::cell::OnceCell;
+use std::ops::Range;
 use std::slice;
 
 use regex_automata::nfa::thompson::{self, NFA, State};
 use regex_automata::util::primitives::StateID;
 
-use super::backtrack::Backtracker;
-use super::preference::{Preference, is_quantifier};
+use super::preference::is_quantifier;
 use super::regex::{MAX_AUTOMATON_BYTES, invalid, too_complex};
 use crate::env::Progress;
 use crate::limits::check_size;
@@ -26,10 +27,6 @@ const CONSTRAINTS_MAX: usize = 100;
 pub(super) struct Lookaround {
     pub(super) whole: Expression,
     constraints: Vec<Constraint>,
-    /// The number of capturing groups.
-    pub(super) captures: usize,
-    /// Whether the shortest match is preferred.
-    pub(super) is_lazy: bool,
     /// The letters whose case is ignored.
     folded: Option<Letters>,
 }
@@ -38,6 +35,43 @@ pub(super) struct Expression {
     pub(super) nfa: NFA,
     /// What each group of the NFA stands for.
     pub(super) groups: Vec<Group>,
+    /// For each state, those that lead to it.
+    predecessors: OnceCell<Vec<Vec<StateID>>>,
+}
+
+impl Expression {
+    pub(super) fn new(nfa: NFA, groups: Vec<Group>) -> Self {
+        Self {
+            nfa,
+            groups,
+            predecessors: OnceCell::new(),
+        }
+    }
+
+    fn predecessors(&self) -> &[Vec<StateID>] {
+        self.predecessors.get_or_init(|| {
+            let mut all = vec![Vec::new(); self.nfa.states().len()];
+            for (id, state) in self.nfa.states().iter().enumerate() {
+                for next in successors(state) {
+                    all[next.as_usize()].push(StateID::must(id));
+                }
+            }
+            all.iter_mut().for_each(Vec::dedup);
+            all
+        })
+    }
+}
+
+fn successors(state: &State) -> Vec<StateID> {
+    match state {
+        State::ByteRange { trans } => vec![trans.next],
+        State::Sparse(sparse) => sparse.transitions.iter().map(|own| own.next).collect(),
+        State::Dense(dense) => dense.transitions.to_vec(),
+        State::Look { next, .. } | State::Capture { next, .. } => vec![*next],
+        State::Union { alternates } => alternates.to_vec(),
+        State::BinaryUnion { alt1, alt2 } => vec![*alt1, *alt2],
+        State::Fail | State::Match { .. } => Vec::new(),
+    }
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -91,28 +125,21 @@ impl Lookaround {
         Ok(Self {
             whole,
             constraints: compiler.constraints,
-            captures: compiler.captures,
-            is_lazy: Preference::of_pattern(tokens).is_lazy(),
             folded,
         })
     }
 
-    pub(super) fn is_match(&self, text: &str, env: &dyn Env) -> Result<bool> {
-        let is_reference = |group: &Group| matches!(group, Group::BackReference(_));
-        if self.whole.groups.iter().any(is_reference) {
-            return Ok(Backtracker::new(self, text, env)?.find(0)?.is_some());
-        }
-        Search::new(self, text, env)?.run(&self.whole, None, &mut |_| true)
+    /// The number in each back reference.
+    pub(super) fn references(&self) -> impl Iterator<Item = usize> {
+        self.whole.groups.iter().filter_map(|group| match group {
+            Group::BackReference(number) => Some(*number),
+            _ => None,
+        })
     }
 
-    /// The length of the start of `rest` that repeats a captured text.
-    pub(super) fn repeats(&self, captured: &str, rest: &str) -> Option<usize> {
-        let fold = |next: char| self.folded.map_or(next, |letters| letters.to_lower(next));
-        let mut chars = rest.chars();
-        let is_same = captured
-            .chars()
-            .all(|own| chars.next().map(fold) == Some(fold(own)));
-        is_same.then_some(rest.len() - chars.as_str().len())
+    /// The pattern must have no back references.
+    pub(super) fn is_match(&self, text: &str, env: &dyn Env) -> Result<bool> {
+        Search::new(Some(self), text, env)?.run(&self.whole, None, &mut |_| true)
     }
 }
 
@@ -180,7 +207,7 @@ impl Compiler<'_> {
             }
         })?;
         self.bytes += nfa.memory_usage();
-        Ok(Expression { nfa, groups })
+        Ok(Expression::new(nfa, groups))
     }
 
     /// Returns its position.
@@ -203,24 +230,33 @@ impl Compiler<'_> {
     }
 }
 
+/// A text, and what is known about the constraints of one pattern in it.
 pub(super) struct Search<'a> {
-    text: &'a str,
+    pub(super) text: &'a str,
     constraints: &'a [Constraint],
+    folded: Option<Letters>,
     /// For each lookbehind, whether its expression has a match that ends at each position.
     ends: Vec<Vec<bool>>,
     pub(super) progress: Progress<'a>,
 }
 
 impl<'a> Search<'a> {
-    pub(super) fn new(regex: &'a Lookaround, text: &'a str, env: &'a dyn Env) -> Result<Self> {
+    /// A pattern that the library can search has no `regex`.
+    pub(super) fn new(
+        regex: Option<&'a Lookaround>,
+        text: &'a str,
+        env: &'a dyn Env,
+    ) -> Result<Self> {
+        let constraints = regex.map_or(&[][..], |regex| regex.constraints.as_slice());
         let mut search = Self {
             text,
-            constraints: &regex.constraints,
+            constraints,
+            folded: regex.and_then(|regex| regex.folded),
             ends: Vec::new(),
             progress: Progress::new(env),
         };
         // A constraint comes after those inside it.
-        for constraint in &regex.constraints {
+        for constraint in constraints {
             let mut ends = Vec::new();
             if constraint.looks_behind {
                 check_size(search.ends.iter().map(Vec::len).sum::<usize>() + text.len())?;
@@ -235,12 +271,22 @@ impl<'a> Search<'a> {
         Ok(search)
     }
 
-    /// Passes the ends of the matches that begin at `anchor`, or else anywhere, to `accept`.
+    /// The length of the start of `rest` that repeats a captured text.
+    pub(super) fn repeats(&self, captured: &str, rest: &str) -> Option<usize> {
+        let fold = |next: char| self.folded.map_or(next, |letters| letters.to_lower(next));
+        let mut chars = rest.chars();
+        let is_same = captured
+            .chars()
+            .all(|own| chars.next().map(fold) == Some(fold(own)));
+        is_same.then_some(rest.len() - chars.as_str().len())
+    }
+
+    /// Passes the ends of the matches that are prefixes of `span`, or else anywhere, to `accept`.
     /// Returns whether it accepted one.
-    fn run(
+    pub(super) fn run(
         &mut self,
         expression: &Expression,
-        anchor: Option<usize>,
+        span: Option<Range<usize>>,
         accept: &mut dyn FnMut(usize) -> bool,
     ) -> Result<bool> {
         let nfa = &expression.nfa;
@@ -248,7 +294,8 @@ impl<'a> Search<'a> {
         let mut visited_at = vec![None; nfa.states().len()];
         let mut current: Vec<StateID> = Vec::new();
         let mut following = Vec::new();
-        for position in anchor.unwrap_or(0)..=text.len() {
+        let anchor = span.as_ref().map(|span| span.start);
+        for position in anchor.unwrap_or(0)..=span.map_or(text.len(), |span| span.end) {
             if anchor.map_or(text.is_char_boundary(position), |anchor| anchor == position) {
                 current.push(nfa.start_anchored());
             } else if current.is_empty() && anchor.is_some() {
@@ -261,32 +308,11 @@ impl<'a> Search<'a> {
                     continue;
                 }
                 match nfa.state(id) {
-                    State::Look { look, next } => current.extend(
-                        nfa.look_matcher()
-                            .matches(*look, text.as_bytes(), position)
-                            .then_some(*next),
-                    ),
+                    state @ (State::Look { next, .. } | State::Capture { next, .. }) => {
+                        current.extend(self.passes(expression, state, position)?.then_some(*next));
+                    }
                     State::Union { alternates } => current.extend_from_slice(alternates),
                     State::BinaryUnion { alt1, alt2 } => current.extend([*alt1, *alt2]),
-                    State::Capture {
-                        next,
-                        group_index,
-                        slot,
-                        ..
-                    } => {
-                        // Group zero is the whole match. Each group opens with an even slot.
-                        let group = group_index
-                            .as_usize()
-                            .checked_sub(1)
-                            .filter(|_| slot.as_usize().is_multiple_of(2));
-                        let holds = match group.map(|group| expression.groups[group]) {
-                            Some(Group::Constraint(number)) => self.holds(number, position)?,
-                            _ => true,
-                        };
-                        if holds {
-                            current.push(*next);
-                        }
-                    }
                     State::Match { .. } if accept(position) => return Ok(true),
                     state => following.extend(consume(state, byte)),
                 }
@@ -296,12 +322,75 @@ impl<'a> Search<'a> {
         Ok(false)
     }
 
+    /// Passes the starts of the matches that are suffixes of `span` to `accept`. Returns whether it
+    /// accepted one.
+    pub(super) fn run_backward(
+        &mut self,
+        expression: &Expression,
+        span: Range<usize>,
+        accept: &mut dyn FnMut(usize) -> bool,
+    ) -> Result<bool> {
+        let nfa = &expression.nfa;
+        let bytes = self.text.as_bytes();
+        let mut visited_at = vec![None; nfa.states().len()];
+        let is_match = |id: &StateID| matches!(nfa.state(*id), State::Match { .. });
+        let mut current = Vec::from_iter((0..visited_at.len()).map(StateID::must).filter(is_match));
+        let mut preceding = Vec::new();
+        for position in (span.start..=span.end).rev() {
+            if current.is_empty() {
+                break;
+            }
+            while let Some(id) = current.pop() {
+                self.progress.step()?;
+                if visited_at[id.as_usize()].replace(position) == Some(position) {
+                    continue;
+                } else if id == nfa.start_anchored() {
+                    if accept(position) {
+                        return Ok(true);
+                    }
+                    continue;
+                }
+                for &earlier in &expression.predecessors()[id.as_usize()] {
+                    let state = nfa.state(earlier);
+                    if consume(state, bytes[..position].last()) == Some(id) {
+                        preceding.push(earlier);
+                    } else if state.is_epsilon() && self.passes(expression, state, position)? {
+                        current.push(earlier);
+                    }
+                }
+            }
+            std::mem::swap(&mut current, &mut preceding);
+        }
+        Ok(false)
+    }
+
+    /// Whether a path can go through a state that consumes no byte.
+    fn passes(&mut self, expression: &Expression, state: &State, position: usize) -> Result<bool> {
+        match state {
+            State::Look { look, .. } => {
+                let matcher = expression.nfa.look_matcher();
+                Ok(matcher.matches(*look, self.text.as_bytes(), position))
+            }
+            // Group zero is the whole match. Each group opens with an even slot.
+            State::Capture {
+                group_index, slot, ..
+            } if slot.as_usize().is_multiple_of(2)
+                && let Some(group) = group_index.as_usize().checked_sub(1)
+                && let Group::Constraint(number) = expression.groups[group] =>
+            {
+                self.holds(number, position)
+            }
+            _ => Ok(true),
+        }
+    }
+
     pub(super) fn holds(&mut self, number: usize, position: usize) -> Result<bool> {
         let constraint = &self.constraints[number];
         let matches = if constraint.looks_behind {
             self.ends[number][position]
         } else {
-            self.run(&constraint.expression, Some(position), &mut |_| true)?
+            let rest = position..self.text.len();
+            self.run(&constraint.expression, Some(rest), &mut |_| true)?
         };
         Ok(matches != constraint.is_negated)
     }

@@ -1,7 +1,5 @@
 //! Whether a regular expression prefers its longest or its shortest match, by PostgreSQL's rules.
 
-use super::lookaround::OPENERS;
-
 #[derive(Clone, Copy, Default)]
 pub(super) struct Preference {
     /// `None` if the expression has only one length.
@@ -43,59 +41,8 @@ impl Preference {
         Self { lazy, mixed: false }.then(self)
     }
 
-    /// That of a whole pattern, whose parentheses must be balanced.
-    pub(super) fn of_pattern(tokens: &[String]) -> Self {
-        let mut outer_groups = Vec::new();
-        let mut group = OpenGroup::default();
-        let mut tokens = tokens.iter().map(String::as_str).peekable();
-        while let Some(token) = tokens.next() {
-            let is_constraint = OPENERS.contains(&token);
-            if is_constraint || matches!(token, "(" | "(?:") {
-                outer_groups.push(std::mem::take(&mut group));
-                group.is_constraint = is_constraint;
-            } else if token == "|" {
-                group.earlier_branches = Some(group.choice());
-                group.branch = Self::default();
-            } else {
-                let mut atom = Self::default();
-                if token == ")" {
-                    let outer = outer_groups.pop().expect("the parentheses are balanced");
-                    atom = std::mem::replace(&mut group, outer).close();
-                }
-                if let Some(quantifier) = tokens.next_if(|next| is_quantifier(next)) {
-                    atom = atom.repeated(quantifier);
-                }
-                group.branch = group.branch.then(atom);
-            }
-        }
-        group.close()
-    }
-
     pub(super) fn is_lazy(self) -> bool {
         self.lazy == Some(true)
-    }
-}
-
-#[derive(Default)]
-struct OpenGroup {
-    is_constraint: bool,
-    earlier_branches: Option<Preference>,
-    branch: Preference,
-}
-
-impl OpenGroup {
-    fn choice(&self) -> Preference {
-        self.earlier_branches
-            .map_or(self.branch, |earlier| earlier.or(self.branch))
-    }
-
-    fn close(self) -> Preference {
-        // A lookahead or lookbehind matches no text.
-        if self.is_constraint {
-            Preference::default()
-        } else {
-            self.choice()
-        }
     }
 }
 

@@ -2,8 +2,8 @@
 //! time.
 //!
 //! PostgreSQL picks the longest match, while the library picks the first alternative that matches.
-//! So the library only finds where a match starts, and `submatch` does the rest. A pattern with
-//! lookahead, lookbehind or back references goes to `lookaround` and `backtrack` instead.
+//! So the library only finds where a match starts, and `submatch` does the rest. For a pattern with
+//! lookahead, lookbehind or back references, `lookaround` and `backtrack` replace the library.
 
 use std::cell::{OnceCell, RefCell};
 use std::collections::{BTreeSet, VecDeque};
@@ -171,7 +171,10 @@ impl Regex {
     pub(crate) fn is_match(&self, text: &str, env: &dyn Env) -> Result<bool> {
         match &self.matcher {
             Matcher::Library(regex) => Ok(regex.is_match(text)),
-            Matcher::Lookaround(regex) => regex.is_match(text, env),
+            Matcher::Lookaround(regex) if regex.references().next().is_none() => {
+                regex.is_match(text, env)
+            }
+            Matcher::Lookaround(_) => Ok(self.matches(text, 0, env).next().transpose()?.is_some()),
         }
     }
 
@@ -193,7 +196,10 @@ impl Regex {
                 }
                 Matcher::Lookaround(regex) => {
                     match backtracker.get_or_insert_with(|| Backtracker::new(regex, text, env)) {
-                        Ok(backtracker) => backtracker.find(from).transpose()?,
+                        Ok(backtracker) => self
+                            .submatcher()
+                            .and_then(|submatcher| backtracker.find(from, submatcher))
+                            .transpose()?,
                         Err(error) => Err(error.clone()),
                     }
                 }
@@ -216,13 +222,13 @@ impl Regex {
 
     fn captures(&self, text: &str, start: usize, env: &dyn Env) -> Result<Captures> {
         env.check_interrupt()?;
-        let submatcher = self
-            .submatcher
-            .get_or_init(|| Submatcher::new(&self.translation.mode(), &self.translation.tokens));
-        submatcher
-            .as_ref()
-            .map_err(Error::clone)?
-            .captures(text, start, env)
+        self.submatcher()?.captures(text, start, env)
+    }
+
+    fn submatcher(&self) -> Result<&Submatcher> {
+        let compile = || Submatcher::new(&self.translation.mode(), &self.translation.tokens);
+        let compiled = self.submatcher.get_or_init(compile);
+        compiled.as_ref().map_err(Error::clone)
     }
 }
 
