@@ -11,6 +11,7 @@ from judge.program import COREWHEEL
 from judge.replica_set import ReplicaSet
 from judge.sql import Connection, Endpoint, Postgres, SqlServer, outcome
 from judge.suite import run_classes
+from replica_set.upgrade_steps import lead
 
 MODES = [
     "ACCESS SHARE",
@@ -144,6 +145,13 @@ class Readers(Sessions):
             self.assertEqual(outcome(b, f"BEGIN; {change}") == "55P03", waits, change)
             b.execute("ROLLBACK")
             a.execute("COMMIT")
+
+        # A rollback keeps the lock of an earlier read, also if DDL has asked for the table since.
+        a.execute("BEGIN; TABLE price; SAVEPOINT s; DELETE FROM sale")
+        self.assertEqual(outcome(b, "TRUNCATE price"), "55P03")
+        a.execute("ROLLBACK TO s")
+        self.assertEqual(outcome(b, "TRUNCATE price"), "55P03")
+        a.execute("COMMIT")
         b.execute("RESET lock_timeout")
 
         # The reader goes on, also to write, while a new one queues behind the DDL.
@@ -160,6 +168,8 @@ class Readers(Sessions):
         b.execute("BEGIN; TABLE price")
         truncating = self.start(b, "TRUNCATE price", beside_b)
         self.assertCountEqual([outcome(a, "TRUNCATE price"), truncating.result()], ["40P01", "TRUNCATE TABLE"])
+        for session in (a, b):
+            session.execute("ROLLBACK")
 
     def setUp(self) -> None:
         self.pool = ThreadPoolExecutor(1)
@@ -180,6 +190,16 @@ class Readers(Sessions):
         for endpoint in endpoints[:2]:
             endpoint.wait_ready().close()
         self.check(*endpoints[:2])
+        self.check_failover(cluster, endpoints[0])
+
+    def check_failover(self, cluster: ReplicaSet, endpoint: Endpoint) -> None:
+        """A transaction that has lost its lock fails. A new statement takes the lock again."""
+        reader, idle = self.connect(endpoint), self.connect(endpoint)
+        idle.execute("CREATE TABLE stock AS SELECT 1 n")
+        reader.execute("BEGIN; TABLE stock")
+        lead(cluster, cluster.followers()[0])
+        self.assertEqual(outcome(idle, "TABLE stock"), [(1,)])
+        self.assertEqual(outcome(reader, "TABLE stock"), "40001")
 
 
 class Writers(Sessions):

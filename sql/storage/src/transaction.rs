@@ -130,6 +130,11 @@ struct State {
     pending_guards: Vec<(Place, Bytes)>,
     /// Each with the savepoint after which it was taken.
     held_guards: BTreeMap<Bytes, u64>,
+    /// It has noted a reader's lock under a permit, which protects it only in the home store's
+    /// present epoch.
+    uses_permit: bool,
+    /// That epoch is only the permit's. No reply has confirmed it, and no result depends on it.
+    assumes_epoch: bool,
     /// The pending or held guards that only allow locking rows, each with its store.
     locker_guards: BTreeMap<Bytes, Place>,
     /// See [`Transaction::check_changed_guards_with`].
@@ -270,6 +275,12 @@ impl Transaction {
         self.state().isolation
     }
 
+    /// Whether it has a snapshot that its further statements will use too.
+    pub fn keeps_snapshot(&self) -> bool {
+        let state = self.state();
+        state.isolation != Isolation::ReadCommitted && state.catalog_version.is_some()
+    }
+
     /// Changes the level, before the first snapshot.
     pub fn set_isolation(&self, isolation: Isolation) -> Result<()> {
         let mut state = self.state();
@@ -289,12 +300,13 @@ impl Transaction {
         state.writes.publish();
         state.expected_catalog = None;
         state.is_point_access = false;
+        state.assumes_epoch = false;
         if state.isolation == Isolation::ReadCommitted {
             state.snapshot = 0;
             // Forgetting an epoch lets a transaction continue after a failover. That is safe where
-            // it has only read, because it has no lock or sequence value to lose.
+            // it has no lock or sequence value to lose.
             state.others.retain(|_, branch| branch.needs_release);
-            if !state.home.is_registered && !state.used_sequence {
+            if !state.home.is_registered && !state.uses_permit && !state.used_sequence {
                 state.home.epoch = 0;
             }
         }
@@ -356,8 +368,11 @@ impl Transaction {
     /// Declares that the statement reads at most one key in [`View::Statement`]. At READ COMMITTED
     /// it then needs no timestamp, and each request reads the newest data of its store.
     pub fn expect_point_access(&self) {
+        let epoch = self.0.database.epoch();
         let mut state = self.state();
-        state.is_point_access = state.isolation == Isolation::ReadCommitted;
+        // Only the home store refuses a transaction that has lost its readers' locks.
+        let may_have_lost_locks = state.uses_permit && state.home.epoch != epoch;
+        state.is_point_access = state.isolation == Isolation::ReadCommitted && !may_have_lost_locks;
     }
 
     /// A point access needs no request just to check the catalog, if the transaction has guarded

@@ -29,6 +29,7 @@ impl Transaction {
     pub fn nest(&self, takes_snapshot: bool) -> Nested {
         let state = &mut *self.state();
         state.is_point_access = false;
+        state.assumes_epoch = false;
         let mut enclosing = None;
         if takes_snapshot && state.isolation == Isolation::ReadCommitted {
             let snapshot = std::mem::take(&mut state.snapshot);

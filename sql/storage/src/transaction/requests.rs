@@ -90,9 +90,11 @@ impl Transaction {
         let sending = (delivery, reservation.as_ref());
         let database = &self.0.database;
         let response =
-            Box::pin(database.call_in_order(Place::HOME, command, position, args, sending)).await?;
+            Box::pin(database.call_in_order(Place::HOME, command, position, args, sending)).await;
+        let response = response.map_err(|error| self.restart_after_stale_permit(error))?;
 
         let mut state = self.open_state()?;
+        state.assumes_epoch &= position.epoch == 0;
         // A late reply to a task of an earlier statement must not bring its snapshot back.
         if state.snapshot == position.snapshot {
             state.home.epoch = response.position.epoch;

@@ -44,19 +44,19 @@ impl Transaction {
     /// Releases the locks taken since the mark. What was written under them must have been
     /// discarded.
     pub async fn release_locks(&self, mark: u64) -> Result<()> {
-        let unreleased = {
+        let (unreleased, mark) = {
             let mut state = self.state();
             state
                 .held_guards
                 .retain(|_, taken_after| *taken_after < mark);
-            self.0.database.readers().release_since(state.number, mark);
+            let mark = self.0.database.readers().release_since(state.number, mark);
             let unreleased = state.unreleased();
             if unreleased.is_empty() {
                 return Ok(());
             }
             // Counted before the request, so that it stays counted if this future is dropped.
             state.unanswered_releases += 1;
-            unreleased
+            (unreleased, mark)
         };
         match self.0.database.release_since(unreleased, mark).await {
             Ok(()) => {

@@ -4,6 +4,9 @@
 //! its readers of that table. A transaction that excludes readers takes `ROW EXCLUSIVE` on that
 //! key, which conflicts with permits and not with itself. The store cannot call a process, so each
 //! polls for waiters while it has permits, and gives one up after transferring its readers.
+//!
+//! A failover ends every permit before its process knows. So a reader's requests name the epoch of
+//! its permit, and the next leader refuses them.
 
 use super::LockWait;
 use crate::{Database, Isolation, Place, TableMode, Transaction};
@@ -39,9 +42,12 @@ fn permit_key(table: &Bytes) -> Bytes {
 }
 
 impl Permits {
-    /// Whether the process has the table's permit.
-    pub(super) fn use_for(&mut self, table: &Bytes) -> bool {
-        let permit = self.by_table.get_mut(table);
+    /// Whether the process has the table's permit from this epoch.
+    pub(super) fn use_for(&mut self, table: &Bytes, epoch: u64) -> bool {
+        let permit = self
+            .by_table
+            .get_mut(table)
+            .filter(|own| own.epoch == epoch);
         permit.map(|own| own.used_at = Instant::now()).is_some()
     }
 
@@ -136,7 +142,7 @@ impl Database {
                 Vec::from_iter(ended.map(|(table, _)| table.clone()))
             };
             for table in ended {
-                // This fails only without a leader, and the next leader has no locks anyway.
+                // This fails only without a leader, and the next leader refuses those readers.
                 _ = self.transfer_readers(&table).await;
             }
         }

@@ -19,7 +19,7 @@ use crate::transaction::{Shared, Transaction};
 use crate::{Database, Place, TableMode};
 use bytes::Bytes;
 use futures::future::try_join_all;
-use sql_types::{Result, sqlstate};
+use sql_types::{Error, Restart, Result, sqlstate};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Weak};
 
@@ -49,7 +49,8 @@ struct ReadLock {
     family: Option<Family>,
     /// The savepoint after which it was taken.
     savepoint: u64,
-    is_in_store: bool,
+    /// Set once the store has it: the latest savepoint under which the store may have filed it.
+    filed_under: Option<u64>,
 }
 
 /// A transfer can arrive after its transaction's own release. The transaction and its transfers
@@ -74,13 +75,18 @@ impl Readers {
         self.readers.remove(&transaction)
     }
 
-    pub(in crate::transaction) fn release_since(&mut self, transaction: u64, mark: u64) {
+    /// Returns the mark from which the stores may release. It is a later one if they would
+    /// otherwise release an earlier lock that was transferred after `mark`.
+    pub(in crate::transaction) fn release_since(&mut self, transaction: u64, mark: u64) -> u64 {
         if let Some(tables) = self.exclusions.get_mut(&transaction) {
             tables.retain(|_, savepoint| *savepoint < mark);
         }
-        if let Some(reader) = self.readers.get_mut(&transaction) {
-            reader.tables.retain(|_, lock| lock.savepoint < mark);
-        }
+        let Some(reader) = self.readers.get_mut(&transaction) else {
+            return mark;
+        };
+        reader.tables.retain(|_, lock| lock.savepoint < mark);
+        let filed = reader.tables.values().filter_map(|lock| lock.filed_under);
+        filed.map(|savepoint| savepoint + 1).fold(mark, u64::max)
     }
 
     pub(super) fn excluders(&self, table: &Bytes) -> impl Iterator<Item = u64> {
@@ -110,7 +116,10 @@ impl Readers {
     /// The locks on a table that the store does not have yet.
     fn transfers(&mut self, database: &Database, table: &Bytes) -> Vec<Transfer> {
         let transfers = self.readers.iter_mut().filter_map(|(number, reader)| {
-            let lock = reader.tables.get(table).filter(|lock| !lock.is_in_store)?;
+            let lock = reader
+                .tables
+                .get(table)
+                .filter(|lock| lock.filed_under.is_none())?;
             let release = reader.release.get_or_insert_with(|| {
                 let position = Position {
                     transaction: *number,
@@ -153,7 +162,7 @@ impl Transaction {
         let mut lock = ReadLock {
             family,
             savepoint,
-            is_in_store: false,
+            filed_under: None,
         };
         let database = &self.0.database;
         if self.try_to_note(number, &table, &lock) {
@@ -172,7 +181,7 @@ impl Transaction {
 
         let keys = lock.keys(&table);
         Box::pin(self.lock_descriptors(&keys, TableMode::AccessShare, LockWait::Block)).await?;
-        lock.is_in_store = true;
+        lock.filed_under = Some(savepoint);
         database.readers().note(self, number, &table, lock);
         Ok(has_snapshot)
     }
@@ -180,20 +189,47 @@ impl Transaction {
     /// Returns whether the transaction now holds the lock.
     fn try_to_note(&self, number: u64, table: &Bytes, lock: &ReadLock) -> bool {
         let database = &self.0.database;
+        let epoch = database.epoch();
         let mut readers = database.readers();
         if readers.holds(number, table) {
             return true;
         }
         let excluders = Vec::from_iter(readers.excluders(table));
         let may_note = match excluders[..] {
-            [] => !database.is_replica_set() || readers.permits.use_for(table),
+            [] => !database.is_replica_set() || readers.permits.use_for(table, epoch),
             [only] => only == number,
             _ => false,
         };
-        if may_note {
-            readers.note(self, number, table, lock.clone());
+        if !may_note {
+            return false;
         }
-        may_note
+        readers.note(self, number, table, lock.clone());
+        drop(readers);
+        if database.is_replica_set() {
+            let mut state = self.state();
+            state.uses_permit = true;
+            if state.home.epoch == 0 {
+                state.home.epoch = epoch;
+                state.assumes_epoch = true;
+            }
+        }
+        true
+    }
+
+    /// If the home store has refused the epoch of a permit that only this statement has used, the
+    /// statement can take its locks again. Otherwise this returns `error`.
+    pub(in crate::transaction) fn restart_after_stale_permit(&self, error: Error) -> Error {
+        let mut state = self.state();
+        if error.code != sqlstate::SERIALIZATION_FAILURE || !state.assumes_epoch {
+            return error;
+        }
+        state.assumes_epoch = false;
+        state.uses_permit = false;
+        state.home.epoch = 0;
+        if let Some(reader) = self.0.database.readers().readers.get_mut(&state.number) {
+            reader.tables.clear();
+        }
+        Restart::ConcurrentChange.error()
     }
 
     /// Makes the store see all readers of these tables, until this transaction ends. It must
@@ -241,12 +277,10 @@ impl Transfer {
         let Some(transaction) = self.transaction.upgrade().map(Transaction) else {
             return Ok(());
         };
-        // The transaction does not become registered by this, so it still survives a failover if it
-        // only reads.
-        let (is_registered, newest_savepoint) = {
+        let is_registered = {
             let mut state = transaction.state();
             state.home.needs_release = true;
-            (state.home.is_registered, state.savepoints)
+            state.home.is_registered
         };
         let Release { database, position } = &*self.release;
         let keys = self.lock.keys(&self.table);
@@ -270,13 +304,13 @@ impl Transfer {
             remaining = &remaining[response.result.list()?.len()..];
         }
 
+        // The store files a lock with the transaction's newest ones. Those that follow get a new
+        // mark, so that a rollback can release them without this one.
+        let newest_savepoint = transaction.lock_mark() - 1;
         let mut readers = database.readers();
         let reader = readers.readers.get_mut(&position.transaction);
         if let Some(lock) = reader.and_then(|reader| reader.tables.get_mut(&self.table)) {
-            lock.is_in_store = true;
-            // The store may have filed it under a later savepoint. After a rollback to that, the
-            // next read takes it again.
-            lock.savepoint = newest_savepoint;
+            lock.filed_under = Some(newest_savepoint);
         }
         Ok(())
     }
