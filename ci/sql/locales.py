@@ -114,7 +114,21 @@ class Locales(unittest.TestCase):
         ours = self.enterContext(SqlServer("--sql-locale", "tr_TR.UTF-8"))
         sessions = [self.enterContext(contextlib.closing(server.connect())) for server in (ours, reference)]
         cased = "SELECT lower(w), upper(w), initcap(w), w ILIKE 'ı%', w ~* '^i', lower(w COLLATE \"C\") FROM unnest('{ISI,iki}'::text[]) w"
-        self.compare(sessions, [cased])
+        setup = """CREATE EXTENSION pg_trgm; CREATE EXTENSION citext; SET enable_seqscan = off;
+            CREATE TABLE t AS SELECT unnest('{ISIRGAN,ısırgan,İzmir,izmir,isirgan}'::text[]) w;
+            CREATE INDEX ON t USING gin (w gin_trgm_ops); CREATE INDEX ON t USING gin (to_tsvector('simple', w))"""
+        words = "SELECT to_tsvector('turkish', w), to_tsquery('simple', w), show_trgm(w), ts_headline('simple', w, 'ısırgan') FROM t"
+        conditions = ["w % 'ısırgan'", "w % 'İZMİR'", "w ILIKE 'ısır%'", "to_tsvector('simple', w) @@ 'ısırgan'"]
+        searches = [f"SELECT w FROM t WHERE {condition}" for condition in conditions]
+        self.compare(sessions, [cased, setup, words, *searches, "SELECT 'İZMİR'::citext = 'izmir'"])
+        self.assertEqual(outcome(sessions[0], "SELECT 'I'::citext = 'i'"), "0A000")
+
+    def test_only_citext_takes_its_letters_from_icu(self) -> None:
+        sessions = self.database("mixed", "LOCALE_PROVIDER icu ICU_LOCALE 'el' LOCALE 'C'")
+        words = "SELECT to_tsvector('simple', 'É—a'), show_trgm('Éa'), 'ΣΟΦΊΑ'::citext = 'σοφία'"
+        self.compare(sessions, ["CREATE EXTENSION pg_trgm; CREATE EXTENSION citext", words])
+        for sql in ["SELECT 'ΟΔΟΣ'::citext = 'οδος'", "SELECT chr(304)::citext = 'i'"]:
+            self.assertEqual(outcome(sessions[0], sql), "0A000")
 
     def test_the_configured_locale_is_that_of_new_databases(self) -> None:
         with SqlServer("--sql-locale", "sv_SE.UTF-8") as server, server.connect() as session:

@@ -20,7 +20,9 @@ select ts_headline('a “Über” b', 'über'::tsquery), show_trgm('Ошибка
   word_similarity('éclair', 'Éclairs ici');
 create index on word using gin (t gin_trgm_ops); set enable_seqscan = off;
 select t from word where t ilike '%ШИБ%'; select t from word where t % 'ошибка'; select t from word where lower(t) = 'école';
-reset enable_seqscan;
+create table traced as select unnest('{ISIK,ışık,İzmir,ΟΔΟΣ,οδοσα}'::text[]) t; create index on traced using gin (t gin_trgm_ops);
+select t from traced where t ilike 'ısık' collate "tr-x-icu"; select t from traced where t ilike 'οδος' collate "el-x-icu";
+select t from traced where t ilike 'i_zmir' collate "de-x-icu"; reset enable_seqscan;
 select unaccent('Crème Brûlée — ß, Łódź, ﬁ, Ёж, й, ά'), public.unaccent('public.unaccent', 'é'), 'unaccent'::regdictionary;
 select unaccent('1½ cups, ¼ ¾ ⅐ ⅒ ⅓ ⅞ ⅟ ↉, 1⁄2, 20 ℃, 68 ℉, № 5, ℅ ℗ ℡, ™ ²');
 select unaccent('x', 'é');

@@ -81,6 +81,22 @@ def lookaround(rng: random.Random, depth: int) -> str:
     return rng.choice(["^{}", "a{}", "{}b", "^(a{}|b)+$", "^({}.)*$", ".{}é"]).format(constraint)
 
 
+def irregular(rng: random.Random) -> str:
+    """A pattern with groups, and with lookaround or a back reference."""
+    middle = rng.choice([r"\1", r"\1+", r"\1*?", r"(b|\1)*", r"(\1|a){2}", "(?=a)", "(?<!b)", "((?!aa).)*"])
+    return f"({regex(rng, 1)}){rng.choice(['', '(a*)', '.*?'])}{middle}{rng.choice(['', '$', '(a|ab)', '(.*)'])}"
+
+
+def headline(rng: random.Random) -> str:
+    words = "dog dogs cat runs the a an over quickly yesterday 12 -3 well-fed dog-like <b> &amp; http://a.org/x".split()
+    text = "".join(rng.choice(words) + rng.choice([" ", " ", " ", ", ", " - "]) for _ in range(rng.choice([3, 12, 80])))
+    query = rng.choice(["dog", "dog & cat", "dog | cat & run", "dog <-> cat", "dog & !cat", "do:* & dog & fed", "bird", "!dog"])
+    least = rng.randint(1, 6)
+    options = f"MinWords={least}, MaxWords={least + rng.randint(1, 8)}, ShortWord={rng.randint(0, 4)}"
+    options += f", MaxFragments={rng.choice([0, 0, 1, 3])}"
+    return f"ts_headline('english', '{text}', '{query}', '{rng.choice([options] * 6 + ['', 'HighlightAll=on'])}')"
+
+
 def expressions(samples: int, rng: random.Random) -> Iterator[str]:
     for names, texts in SPELLINGS.items():
         for name in names.split():
@@ -89,12 +105,10 @@ def expressions(samples: int, rng: random.Random) -> Iterator[str]:
     yield from generate(TEMPLATES, samples, rng)
     yield from generate(QUERY_TEMPLATES, max(1, samples // 10), rng)
     for _ in range(samples * 10):
-        arguments = f"'{''.join(rng.choices('aaabbé ', k=rng.randint(0, 9)))}', '{regex(rng, rng.randint(1, 2))}'"
-        # Word boundaries beyond ASCII need backtracking, which can divide an ambiguous match among the groups differently.
-        if re.match(r"'[^']*é.*\\[ym]", arguments):
-            yield rf"regexp_replace({arguments}, '<\&>', 'g')"
-        else:
+        for pattern in (regex(rng, rng.randint(1, 2)), irregular(rng)):
+            arguments = f"'{''.join(rng.choices('aaabbé ', k=rng.randint(0, 9)))}', '{pattern}'"
             yield rf"regexp_match({arguments}), regexp_replace({arguments}, '<\&:\1>', 'g')"
+        yield headline(rng)
     for _ in range(samples * 20):
         yield f"'{''.join(rng.choices('aaabbé ', k=rng.randint(0, 5)))}' ~ '{lookaround(rng, 2)}'"
     yield from (f"'aB' ~* '{pattern}'" for pattern in ["a(?=b)", "(?=a", "(?=a))", "(?=a)*", "(?<!a)b"])

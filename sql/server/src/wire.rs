@@ -346,9 +346,9 @@ pub(crate) fn decode_value(
 ) -> Result<Datum> {
     match value {
         None => Ok(Datum::Null),
-        Some(bytes) if is_binary && ty.contains(&|part| part == Type::Citext) => {
-            Ok(env.letters().apply_to(&Datum::from_binary(bytes, ty)?))
-        }
+        Some(bytes) if is_binary && ty.contains(&|part| part == Type::Citext) => env
+            .default_letters()
+            .apply_to(&Datum::from_binary(bytes, ty)?),
         Some(bytes) if is_binary => Datum::from_binary(bytes, ty),
         Some(bytes) => Datum::from_text(utf8(bytes)?, ty, env),
     }

@@ -281,7 +281,8 @@ pub fn cast(value: Datum, from: Type, to: Type, env: &dyn Env) -> Result<Datum> 
         }
         (_, Type::Citext) => {
             let text = cast(value, from, Type::Text, env)?;
-            env.letters().citext(text.as_str().unwrap_or_default())
+            env.default_letters()
+                .citext(text.as_str().unwrap_or_default())?
         }
         (Datum::Jsonb(_), Type::Json | Type::Jsonb) if from == Type::Hstore => {
             cast(value, Type::Jsonb, to, env)?

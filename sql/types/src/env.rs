@@ -46,6 +46,16 @@ pub trait Env: Send + Sync {
         Letters::Ascii
     }
 
+    /// See [`Locale::search_letters`](crate::Locale::search_letters).
+    fn search_letters(&self) -> Letters {
+        self.letters()
+    }
+
+    /// The letters of the database's default collation, by which PostgreSQL compares `citext`.
+    fn default_letters(&self) -> Letters {
+        self.letters()
+    }
+
     /// The user-defined text search configuration with this OID.
     fn search_mapping(&self, _oid: u32) -> Option<&Mapping> {
         None

@@ -96,7 +96,7 @@ impl Datum {
             Type::Bit | Type::VarBit => crate::bits::parse(text)?,
             Type::TsVector => Vector::parse(text)?.into_datum()?,
             Type::TsQuery => Query::parse(text, None)?.into_datum(),
-            Type::Citext => env.letters().citext(text),
+            Type::Citext => env.default_letters().citext(text)?,
             Type::Hstore => crate::hstore::parse(text)?,
             Type::Int2Vector => Datum::collect(
                 text.split_ascii_whitespace()

@@ -2,6 +2,7 @@
 //!
 //! Its maps are persistent, so a changed copy costs time and memory only for what differs.
 
+mod casing;
 mod compatibility;
 mod index;
 pub(crate) mod inheritance;
@@ -190,6 +191,11 @@ impl Catalog {
             .entry(scan_methods)
             .or_insert_with(variant)
             .clone()
+    }
+
+    /// Whether the transaction has created, changed or dropped this object.
+    pub(crate) fn has_changed(&self, oid: Oid) -> bool {
+        self.changed.contains(&oid)
     }
 
     /// This catalog without the transaction's changes.
@@ -621,6 +627,14 @@ impl sql_planner::Catalog for Catalog {
 
     fn ctype_collation(&self) -> Collation {
         self.locale.ctype_collation()
+    }
+
+    fn depends_on_casing(&self, routine: Option<Oid>) -> bool {
+        let stored = self.locale.letters();
+        self.locale.search_letters() != stored
+            || routine.is_some_and(|routine| {
+                self.locale.default_letters() != stored || self.may_meet_collation(routine)
+            })
     }
 
     fn letters(&self) -> Letters {

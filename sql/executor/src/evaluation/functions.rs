@@ -58,6 +58,14 @@ impl Env for Context {
         self.catalog().locale().letters()
     }
 
+    fn search_letters(&self) -> sql_types::Letters {
+        self.catalog().locale().search_letters()
+    }
+
+    fn default_letters(&self) -> sql_types::Letters {
+        self.catalog().locale().default_letters()
+    }
+
     fn search_mapping(&self, oid: Oid) -> Option<&Mapping> {
         self.catalog().objects().get(oid)?.search_mapping()
     }

@@ -31,31 +31,63 @@ const PARAMETER_NAMES: &[(&str, &str)] = &[
 ];
 const JSONPATH_PARAMETERS: (&str, &str) = ("", "target path vars silent");
 
+/// The built-in functions whose result can have the domain of an argument or of its elements.
+const RETURN_AN_INPUT: [&str; 6] = [
+    "first_value",
+    "lag",
+    "last_value",
+    "lead",
+    "nth_value",
+    "unnest",
+];
+
 impl Binder<'_> {
-    /// The domain that a value was declared with. Bound expressions have its base type.
-    fn domain_of(&self, written: &Ast, value: &Expr) -> Option<Type> {
-        let declared = match written {
-            Ast::TypeCast(cast) => super::bind_type(&cast.type_name, self.catalog).ok()?.0,
-            Ast::CoalesceExpr(list) => {
-                let mut domains = list
-                    .args
-                    .iter()
-                    .zip(&value.args)
-                    .map(|(written, value)| self.domain_of(written, value));
-                domains
-                    .next()?
-                    .filter(|first| domains.all(|other| other == Some(*first)))?
+    /// The type that a value was declared with, if that is known. A bound expression has the base
+    /// type of a domain.
+    fn declared_type_of(&self, written: &Ast, value: &Expr) -> Option<Type> {
+        let declared = match (written, &value.kind) {
+            (Ast::TypeCast(cast), _) => super::bind_type(&cast.type_name, self.catalog).ok()?.0,
+            (Ast::CoalesceExpr(list), _) => {
+                let args = list.args.iter().zip(&value.args);
+                let types = args.map(|(written, value)| self.declared_type_of(written, value));
+                let types = types.collect::<Option<Vec<_>>>()?;
+                let first = *types.first()?;
+                let is_common = types.iter().all(|ty| *ty == first);
+                if is_common { first } else { value.ty }
             }
+            (_, ExprKind::Call(function)) if let Some(oid) = function.routine() => {
+                let result = self.catalog.objects().get(oid)?.routine()?.result;
+                Some(result).filter(|ty| !ty.is_polymorphic())?
+            }
+            (Ast::FuncCall(call), _) if RETURN_AN_INPUT.contains(&call.funcname.name()) => {
+                return None;
+            }
+            (Ast::AExpr(operation), _) if operation.kind != ast::AExprKind::Op => return None,
+            (Ast::Const(..) | Ast::AExpr(_) | Ast::FuncCall(_), _) => value.ty,
             _ => {
                 let (table, number) = self.columns.get(value.as_column()?)?.origin?;
-                self.catalog
-                    .relation_by_oid(table)?
-                    .columns
-                    .get(usize::try_from(number - 1).ok()?)?
-                    .ty
+                let table = self.catalog.relation_by_oid(table)?;
+                table.columns.get(usize::try_from(number - 1).ok()?)?.ty
             }
         };
-        (declared != declared.base() && declared.base() == value.ty).then_some(declared)
+        Some(if declared.base() == value.ty {
+            declared
+        } else {
+            value.ty
+        })
+    }
+
+    /// The result of `pg_typeof`, which fails if the value may have a domain that is not known.
+    fn type_of(&self, written: &Ast, value: &Expr) -> Result<Type> {
+        if let Some(ty) = self.declared_type_of(written, value) {
+            return Ok(ty);
+        }
+        let mut domains = self.catalog.objects().all().filter_map(|own| own.domain());
+        if domains.any(|domain| domain.columns[0].ty.base() == value.ty) {
+            let feature = "pg_typeof of an expression that may have a domain";
+            return Err(Error::unsupported(feature));
+        }
+        Ok(value.ty)
     }
 
     pub(super) fn function(&mut self, function: &ast::FuncCall) -> Result<Expr> {
@@ -118,7 +150,7 @@ impl Binder<'_> {
             (resolved, _) => resolved?,
         };
         if let ("pg_typeof", [written], [value]) = (resolved.name, &args[..], &bound[..]) {
-            resolved.args[0] = self.domain_of(written, value).unwrap_or(value.ty);
+            resolved.args[0] = self.type_of(written, value)?;
         }
         if let ("pg_collation_for", [written], [value]) = (resolved.name, &args[..], &bound[..]) {
             return self.collation_for(written, value);

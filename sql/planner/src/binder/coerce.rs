@@ -79,10 +79,16 @@ impl Binder<'_> {
             && !explicit
             && !depends_on_style
         {
+            // A stored definition must stay usable, even with a `citext` that would be refused now.
+            let letters = if self.is_stored || !ty.contains(&|part| part == Type::Citext) {
+                self.catalog.letters()
+            } else {
+                self.catalog.ctype_collation().letters()
+            };
             match cast.eval(
                 &[],
                 &Context {
-                    env: &self.catalog.letters(),
+                    env: &letters,
                     parameters: &[],
                 },
             ) {

@@ -235,6 +235,20 @@ fn maps_case(function: &Function) -> bool {
     }
 }
 
+/// Whether a built-in function splits text into lexemes or trigrams.
+fn finds_words(function: &Function) -> bool {
+    match function.name {
+        "ts_headline" | "ts_lexize" => true,
+        "@@" => function.args[0] == Type::Text,
+        "array_to_tsvector" => false,
+        name => {
+            name.ends_with("to_tsvector")
+                || name.ends_with("to_tsquery")
+                || function.extension() == Some("pg_trgm")
+        }
+    }
+}
+
 /// Gives a text the collation of the variable that holds it.
 pub fn with_collation(value: Expr, collation: Collation) -> Result<Expr> {
     let value = operand_of(&value, DOMAIN_MARKER).cloned().unwrap_or(value);
@@ -250,6 +264,7 @@ fn passed_collation(call: &Expr) -> Option<Collation> {
 fn derive<'e>(
     values: impl IntoIterator<Item = &'e Expr>,
     columns: &dyn Fn(usize) -> Option<Derived>,
+    casing: Casing,
 ) -> Result<Derived> {
     let mut derived = Derived::Default;
     for value in values.into_iter().filter(|value| has_collation(value)) {
@@ -270,7 +285,9 @@ fn derive<'e>(
             ExprKind::Call(function) if let Some(own) = function.result_collation() => {
                 Derived::Column(own)
             }
-            ExprKind::Call(function) if function.name == "record_field" => {
+            ExprKind::Call(function)
+                if function.name == "record_field" && casing == Casing::OfCollation =>
+            {
                 let position = value.args[1].as_literal().and_then(Datum::as_int);
                 let fields = value.args[0].ty.attributes().zip(position);
                 let field = fields.and_then(|(mut all, position)| all.nth(position as usize));
@@ -283,11 +300,11 @@ fn derive<'e>(
                     Some(id) => of_column(id),
                     None => {
                         let texts = choice.args.iter().flat_map(|pair| &pair.args);
-                        derive(texts.collect::<Vec<_>>(), columns)?
+                        derive(texts.collect::<Vec<_>>(), columns, casing)?
                     }
                 }
             }
-            _ => derive(&value.args, columns)?,
+            _ => derive(&value.args, columns, casing)?,
         };
         // The type `name` has a collation of its own.
         derived = derived.merge(match own {
@@ -301,7 +318,7 @@ fn derive<'e>(
 /// The collation of a text expression over a table's row.
 pub fn collation_over(value: &Expr, table: &Table, default: Collation) -> Result<Collation> {
     let columns = |position: usize| table.columns.get(position).map(Derived::of_column);
-    derive([value], &columns)?.resolve(default)
+    derive([value], &columns, Casing::OfCollation)?.resolve(default)
 }
 
 /// The collation of each result column of a query, unless it is like the database's.
@@ -375,10 +392,16 @@ impl Binder<'_> {
     }
 
     /// Gives a built-in function the collation of its operands, if it needs that one's letters.
-    pub(super) fn with_letters(&self, function: Function, args: &[Expr]) -> Result<Function> {
+    pub(super) fn with_letters(&self, mut function: Function, args: &[Expr]) -> Result<Function> {
+        if self.casing == Casing::OfDatabase {
+            if finds_words(&function) && self.catalog.depends_on_casing(None) {
+                function.casing = Casing::OfDatabase;
+            }
+            return Ok(function);
+        }
         let uses_letters = (maps_case(&function) || is_regex(&function))
             && args.first().is_some_and(|text| text.ty.is_collatable());
-        if !uses_letters || self.casing == Casing::OfDatabase {
+        if !uses_letters {
             return Ok(function);
         }
         let derived = self.derive(args)?;
@@ -428,15 +451,11 @@ impl Binder<'_> {
                 .declared()
                 .filter(|own| !is_like_default(*own, self.catalog))
         };
-        // A call that gives the same result under either casing stays equal to a query's call, so
-        // that its index is used.
         if self.casing == Casing::OfDatabase
-            && (collation.is_some()
-                || self.catalog.ctype_collation().letters() != self.catalog.letters()
-                || routine.body.to_ascii_lowercase().contains("collate"))
+            && (collation.is_some() || self.catalog.depends_on_casing(function.routine()))
         {
             function.casing = Casing::OfDatabase;
-            return Ok(function);
+            return Ok(function.with_result_collation(None));
         }
         Ok(function.with_collation(collation))
     }
@@ -488,9 +507,8 @@ impl Binder<'_> {
     }
 
     pub(super) fn derive<'e>(&self, values: impl IntoIterator<Item = &'e Expr>) -> Result<Derived> {
-        derive(values, &|id| {
-            self.columns.get(id).map(|column| column.collation)
-        })
+        let columns = |id: usize| self.columns.get(id).map(|column| column.collation);
+        derive(values, &columns, self.casing)
     }
 
     /// The collation by which values of one type are ordered. Other types than text have `C`.

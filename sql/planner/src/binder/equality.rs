@@ -28,7 +28,7 @@ pub(super) fn refusal(feature: &str) -> Error {
     Error::unsupported(format_args!(
         "{feature} with a nondeterministic collation or a tsquery"
     ))
-    .with_hint("Use the COLLATE clause to choose a deterministic collation.")
+    .with_hint("Choose a deterministic collation with COLLATE, or cast a tsquery to text.")
 }
 
 pub(super) fn is_regex(function: &Function) -> bool {

@@ -138,6 +138,12 @@ pub trait Catalog {
         Collation::BYTES
     }
 
+    /// Whether a built-in function of text search, or else this routine, may give another result
+    /// under [`Casing::OfDatabase`]. If not, its call in an index equals that in a query.
+    fn depends_on_casing(&self, _routine: Option<Oid>) -> bool {
+        true
+    }
+
     /// See [`sql_types::Locale::letters`].
     fn letters(&self) -> sql_types::Letters {
         Default::default()

@@ -7,7 +7,7 @@
 
 use std::sync::Arc;
 
-use sql_types::{Collation, Datum, Field, Result, Type};
+use sql_types::{Casing, Collation, Datum, Field, Result, Type};
 
 use super::Binder;
 use super::collation::{Derived, NESTED_KEY, call, has_collation};
@@ -122,6 +122,9 @@ impl Binder<'_> {
         values: impl IntoIterator<Item = &'e Expr>,
     ) -> Result<Nested> {
         let mut merged = Nested::NoText;
+        if self.casing == Casing::OfDatabase {
+            return Ok(merged);
+        }
         for value in values.into_iter().filter(|own| has_nested_text(own.ty)) {
             merged = merged.merge(self.collations_in(value)?)?;
         }

@@ -117,13 +117,15 @@ pub enum Volatility {
     Volatile,
 }
 
-/// Where case mapping and the classes of characters get their letters.
+/// Where case mapping and the classes of characters get their letters, and how far collations
+/// reach.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Casing {
     /// From the collation of the operands.
     #[default]
     OfCollation,
-    /// From [`Env::letters`]. Stored keys that were computed so must stay reproducible.
+    /// From [`Env::letters`], and no variable, field or routine's result has a collation. Stored
+    /// keys that were computed so must stay reproducible.
     OfDatabase,
 }
 
@@ -142,7 +144,8 @@ pub struct Function {
     pub strict: bool,
     /// Whether results can be reused.
     pub volatility: Volatility,
-    /// For a routine, how the statements of its body are bound.
+    /// For a routine, how the statements of its body are bound. For a function of text search or
+    /// trigrams, whether it uses [`Env::search_letters`].
     pub casing: Casing,
     collation: PackedCollation,
     result_collation: PackedCollation,
@@ -447,6 +450,13 @@ impl<'a> Call<'a> {
     fn letters(&self) -> Letters {
         let collation = self.function.collation();
         collation.map_or_else(|| self.env.letters(), Collation::letters)
+    }
+
+    fn search_letters(&self) -> Letters {
+        match self.function.casing {
+            Casing::OfCollation => self.env.search_letters(),
+            Casing::OfDatabase => self.env.letters(),
+        }
     }
 
     fn ret(&self) -> Type {

@@ -116,7 +116,7 @@ fn register_dictionaries(r: &mut Registry) {
             )
         })?;
         let word = c.text(1)?;
-        let letters = c.env.letters();
+        let letters = c.search_letters();
         let lexemes = match dictionary {
             // A filter keeps the case, and does not know a word that it leaves unchanged.
             Dictionary::Unaccent => {
@@ -302,7 +302,7 @@ fn configuration<'a>(c: &'a Call) -> Result<Configuration<'a>> {
     let oid = c
         .optional_int(0)
         .map_or_else(|| default_configuration(c), Ok)?;
-    Configuration::from_oid(oid as u32, c.env)
+    Configuration::from_oid(oid as u32, c.search_letters(), c.env)
 }
 
 /// A `tsvector`, or the words of a text or of the strings in a JSON document.

@@ -10,7 +10,7 @@ use crate::{Datum, Result};
 
 pub(super) fn register(r: &mut Registry) {
     r.scalar("show_trgm(text) _text in:pg_trgm", |c| {
-        let mut all = words(c.text(0)?, c.env.letters())?.concat();
+        let mut all = words(c.text(0)?, c.search_letters())?.concat();
         // PostgreSQL sorts them as signed bytes.
         all.sort_by_key(|trigram| trigram.map(u8::cast_signed));
         all.dedup();
@@ -64,8 +64,8 @@ fn score(c: &Call) -> Result<(&'static str, f32)> {
         "%>>" | "<->>>" => ("strict_word_similarity", 1),
         _ => ("similarity", 0),
     };
-    let wanted = HashSet::<Trigram>::from_iter(words(c.text(first)?, c.env.letters())?.concat());
-    let text = words(c.text(1 - first)?, c.env.letters())?;
+    let wanted = HashSet::<Trigram>::from_iter(words(c.text(first)?, c.search_letters())?.concat());
+    let text = words(c.text(1 - first)?, c.search_letters())?;
     // The best stretch of these units counts.
     let units = match measure {
         "similarity" => vec![text.concat()],

@@ -274,12 +274,13 @@ impl OperatorClass {
     }
 
     /// `types` are those of the indexed value and of the operand. The operator must be
-    /// [supported](Self::supports).
+    /// [supported](Self::supports), and maps case by `letters`.
     pub fn search(
         self,
         operator: &str,
         operand: &Datum,
         types: [Type; 2],
+        letters: Letters,
         env: &dyn Env,
     ) -> Result<Search> {
         Ok(match self {
@@ -295,7 +296,7 @@ impl OperatorClass {
                 documents::json_search(operator, operand, self == Self::Json)
             }
             Self::Lexemes => text::lexeme_search(operand)?,
-            Self::Trigrams => text::trigram_search(operator, operand, env)?,
+            Self::Trigrams => text::trigram_search(operator, operand, letters, env)?,
             Self::Interval => cells::interval_search(operator, operand, types)?,
             Self::Plane => cells::plane_search(operator, operand, types[0]),
             Self::Path | Self::Paths => paths::search(operator, operand)?,

@@ -49,12 +49,28 @@ fn characters(text: &Datum) -> &str {
         .unwrap_or_default()
 }
 
-pub(super) fn trigram_search(operator: &str, operand: &Datum, env: &dyn Env) -> Result<Search> {
-    let is_pattern = operator.starts_with("~~");
-    let terms = if is_pattern {
-        pattern_terms(characters(operand), env.letters())
+/// The entries have [`Env::letters`]. `letters` are those by which the operator maps case.
+pub(super) fn trigram_search(
+    operator: &str,
+    operand: &Datum,
+    letters: Letters,
+    env: &dyn Env,
+) -> Result<Search> {
+    let stored = env.letters();
+    let text = characters(operand);
+    let is_similarity = operator.starts_with('%');
+    let has_other_terms = if is_similarity {
+        letters == Letters::Ascii || text.contains(['I', 'ı'])
     } else {
-        trigram_terms(operand, env.letters())?
+        stored == Letters::Ascii
+    };
+    if letters != stored && has_other_terms {
+        return Ok(Search::Everything);
+    }
+    let terms = if operator.starts_with("~~") {
+        pattern_terms(text, stored, |next| letters.has_special_case(next))
+    } else {
+        trigram_terms(operand, stored)?
     };
     let fraction = match operator {
         "%" => threshold(env, "similarity")?,
@@ -72,20 +88,24 @@ pub(super) fn trigram_search(operator: &str, operand: &Datum, env: &dyn Env) -> 
 }
 
 /// The trigrams of every text that matches a `LIKE` pattern. A word is padded only where the
-/// pattern shows that it starts or ends.
-fn pattern_terms(pattern: &str, letters: Letters) -> BTreeSet<Term> {
+/// pattern shows that it starts or ends. A character that `is_ambiguous` counts as a wildcard.
+fn pattern_terms(
+    pattern: &str,
+    letters: Letters,
+    is_ambiguous: impl Fn(char) -> bool,
+) -> BTreeSet<Term> {
     let mut terms = BTreeSet::new();
     let mut word = String::from("  ");
     let mut chars = pattern.chars();
     loop {
         let next = chars.next();
-        let is_wildcard = matches!(next, Some('%' | '_'));
         let literal = if next == Some('\\') {
             chars.next()
         } else {
             next
         };
-        if let Some(letter) = literal.filter(|literal| letters.is_alphanumeric(*literal)) {
+        let is_wildcard = matches!(next, Some('%' | '_')) || literal.is_some_and(&is_ambiguous);
+        if let Some(letter) = literal.filter(|own| !is_wildcard && letters.is_alphanumeric(*own)) {
             word.push(letters.to_lower(letter));
             continue;
         }

@@ -216,9 +216,8 @@ impl Collation {
         let name = self.name();
         match name.split_once('-') {
             Some((language, _)) => Letters::Icu(language),
-            None if name.starts_with("tr_") => Letters::Turkish,
-            None if self.is_bytewise() && name != "C.utf8" => Letters::Ascii,
-            None => Letters::Unicode,
+            None if name == "ucs_basic" => Letters::Ascii,
+            None => Letters::of_library_locale(name),
         }
     }
 

@@ -7,7 +7,7 @@ use icu_locale_core::LanguageIdentifier;
 use icu_properties::props::{Alphabetic, GeneralCategory, GeneralCategoryGroup, WordBreak};
 use icu_properties::{CodePointMapData, CodePointSetData};
 
-use crate::{Datum, Env, Field};
+use crate::{Datum, Env, Error, Field, Result};
 
 /// Which characters are letters and have a case.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -31,6 +31,17 @@ impl Env for Letters {
 }
 
 impl Letters {
+    /// Those of a valid locale of the C library.
+    pub(super) fn of_library_locale(name: &str) -> Self {
+        if super::is_c_locale(name) {
+            Self::Ascii
+        } else if name.starts_with("tr_") {
+            Self::Turkish
+        } else {
+            Self::Unicode
+        }
+    }
+
     pub(crate) fn to_lower(self, character: char) -> char {
         if self == Self::Turkish && character == 'I' {
             'ı'
@@ -111,35 +122,52 @@ impl Letters {
             || category(character) == GeneralCategory::DecimalNumber
     }
 
-    /// A `citext` value that ignores the case of these letters.
-    pub(crate) fn citext(self, text: &str) -> Datum {
-        // Both variants have the same key unless another letter is in upper case.
-        if text
-            .chars()
-            .any(|next| !next.is_ascii() && self.to_lower(next) != next)
+    /// Whether a text in lower case can have this character, or its small letter, in places where
+    /// that of [`Self::Unicode`] has another.
+    pub(crate) fn has_special_case(self, character: char) -> bool {
+        match self {
+            Self::Ascii | Self::Unicode => false,
+            Self::Turkish => "iIıİ".contains(character),
+            Self::Icu("tr" | "lt") if "iIıìÌíÍĩĨ".contains(character) => true,
+            Self::Icu(_) => "İΣσς".contains(character) || is_mark(character),
+        }
+    }
+
+    /// A `citext` value that ignores the case of these letters. Its key follows no language, so
+    /// this fails for a text that has another lower case in theirs.
+    pub(crate) fn citext(self, text: &str) -> Result<Datum> {
+        if matches!(self, Self::Turkish | Self::Icu(_))
+            && self.lower(text) != Self::Unicode.lower(text)
         {
+            let feature = "a citext value with a capital that this locale lowers in its own way";
+            return Err(Error::unsupported(feature)
+                .with_hint("Store lower(value), or use text with a nondeterministic collation."));
+        }
+        // Both variants have the same key unless another letter is in upper case.
+        let is_capital = |next: char| !next.is_ascii() && self.to_lower(next) != next;
+        Ok(if text.chars().any(is_capital) {
             Datum::UnicodeCitext(text.into())
         } else {
             Datum::Citext(text.into())
-        }
+        })
     }
 
     /// Makes the `citext` values in one that was read from the binary format ignore the case of
     /// these letters.
-    pub fn apply_to(self, value: &Datum) -> Datum {
+    pub fn apply_to(self, value: &Datum) -> Result<Datum> {
         match value {
             Datum::Citext(text) => self.citext(text),
             Datum::Record(fields) => {
-                let fields = fields.iter().map(|field| Field {
-                    value: self.apply_to(&field.value),
-                    ..field.clone()
+                let fields = fields.iter().map(|field| {
+                    let value = self.apply_to(&field.value)?;
+                    Ok(Field {
+                        value,
+                        ..field.clone()
+                    })
                 });
-                Datum::Record(fields.collect())
+                fields.collect::<Result<_>>().map(Datum::Record)
             }
-            Datum::Array(_) | Datum::ShapedArray(_) => value
-                .map_items(|item| Ok(self.apply_to(item)))
-                .unwrap_or_else(|_| value.clone()),
-            _ => value.clone(),
+            _ => value.map_items(|item| self.apply_to(item)),
         }
     }
 }

@@ -65,7 +65,21 @@ impl Locale {
         of_library.unwrap_or(self.collation)
     }
 
-    /// The letters of `citext` keys, text search and trigrams, which follow no language.
+    /// The letters of text search and trigrams, which follow `LC_CTYPE` also under ICU.
+    pub fn search_letters(&self) -> Letters {
+        Letters::of_library_locale(&self.ctype)
+    }
+
+    /// Those of [`Self::ctype_collation`], which this need not look up.
+    pub fn default_letters(&self) -> Letters {
+        match self.icu {
+            Some(_) => self.collation.letters(),
+            None => self.search_letters(),
+        }
+    }
+
+    /// The letters of `citext` keys, of the entries of trigram indexes, and of
+    /// [`Casing::OfDatabase`](crate::Casing::OfDatabase). They follow no language.
     pub fn letters(&self) -> Letters {
         if self.icu.is_none() && is_c_locale(&self.ctype) {
             Letters::Ascii

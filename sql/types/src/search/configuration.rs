@@ -1,13 +1,13 @@
 //! Text search configurations, which choose the dictionaries for each type of token.
 
-use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::LazyLock;
 
 use super::dictionary::{Lookup, SIMPLE_OID, stemmer_oid};
 use super::{Dictionary, Language, TokenType, words};
 use crate::error::error;
-use crate::{Env, Result};
+use crate::{Env, Letters, Result};
 
 const SIMPLE_CONFIGURATION_OID: u32 = 3748;
 const FIRST_LANGUAGE_OID: u32 = 13_200;
@@ -53,7 +53,7 @@ fn mapping_of(of_ascii: u32, of_letters: u32) -> Mapping {
         let dictionary = match ty {
             AsciiWord | AsciiCompound | AsciiPart => of_ascii,
             Word | Compound | Part => of_letters,
-            Blank | Tag | Protocol | Entity => return None,
+            _ if !ty.is_indexable() => return None,
             _ => SIMPLE_OID,
         };
         Some((ty, vec![dictionary]))
@@ -86,11 +86,12 @@ impl BuiltinConfiguration {
 #[derive(Clone, Copy)]
 pub(crate) struct Configuration<'a> {
     mapping: &'a Mapping,
+    letters: Letters,
     env: &'a dyn Env,
 }
 
 impl<'a> Configuration<'a> {
-    pub(crate) fn from_oid(oid: u32, env: &'a dyn Env) -> Result<Self> {
+    pub(crate) fn from_oid(oid: u32, letters: Letters, env: &'a dyn Env) -> Result<Self> {
         let builtin = BuiltinConfiguration::from_oid(oid).map(|own| &own.mapping);
         let mapping = builtin.or_else(|| env.search_mapping(oid)).ok_or_else(|| {
             error!(
@@ -98,28 +99,39 @@ impl<'a> Configuration<'a> {
                 "text search configuration with OID {oid} does not exist"
             )
         })?;
-        Ok(Self { mapping, env })
+        Ok(Self {
+            mapping,
+            letters,
+            env,
+        })
     }
 
     /// One item for each position. A stop word is `None`.
     pub(super) fn lexemes(self, text: &str) -> impl Iterator<Item = Option<String>> {
-        let letters = self.env.letters();
-        words::tokens(text, letters).filter_map(move |(ty, mut word)| {
-            for &oid in self.mapping.get(&ty)? {
-                let dictionary =
-                    Dictionary::from_oid(oid).or_else(|| self.env.search_dictionary(oid))?;
-                match dictionary.look_up(word, letters) {
-                    Lookup::Lexeme(lexeme) => return Some(Some(lexeme)),
-                    Lookup::StopWord => return Some(None),
-                    Lookup::Passed(next) => word = next,
-                }
-            }
-            // A token that no dictionary knows takes no position.
-            None
-        })
+        self.tokens(text)
+            .filter_map(move |(ty, range)| self.lexeme(ty, &text[range]))
     }
 
-    pub(super) fn without_symbols(self, text: &str) -> Cow<'_, str> {
-        words::without_symbols(text, self.env.letters())
+    pub(super) fn tokens(self, text: &str) -> impl Iterator<Item = (TokenType, Range<usize>)> {
+        words::tokens(text, self.letters)
+    }
+
+    /// `None` for a token that no dictionary knows, which takes no position.
+    pub(super) fn lexeme(self, ty: TokenType, token: &str) -> Option<Option<String>> {
+        let dictionaries = self.mapping.get(&ty).filter(|_| ty.is_indexable())?;
+        let mut word = self.letters.lower(token);
+        if word.len() > words::WORD_BYTES_MAX {
+            return None;
+        }
+        for &oid in dictionaries {
+            let dictionary =
+                Dictionary::from_oid(oid).or_else(|| self.env.search_dictionary(oid))?;
+            match dictionary.look_up(word, self.letters) {
+                Lookup::Lexeme(lexeme) => return Some(Some(lexeme)),
+                Lookup::StopWord => return Some(None),
+                Lookup::Passed(next) => word = next,
+            }
+        }
+        None
     }
 }

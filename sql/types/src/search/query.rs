@@ -252,6 +252,26 @@ impl Query {
         }
     }
 
+    /// The same operators over plain terms. The word of each is its position among [`Self::terms`].
+    pub(super) fn numbered(&self, next: &mut usize) -> Self {
+        match self {
+            Self::Empty => Self::Empty,
+            Self::Term(_) => {
+                let word = next.to_string();
+                *next += 1;
+                Self::Term(Term {
+                    word,
+                    ..Term::default()
+                })
+            }
+            Self::Not(operand) => Self::Not(Box::new(operand.numbered(next))),
+            Self::Binary(operator, operands) => {
+                let operands = operands.each_ref().map(|operand| operand.numbered(next));
+                Self::Binary(*operator, Box::new(operands))
+            }
+        }
+    }
+
     /// Whether a document matches, counting only the positions that pass `within`.
     pub(crate) fn matches(&self, document: &Vector, within: &dyn Fn(u32) -> bool) -> bool {
         match self {

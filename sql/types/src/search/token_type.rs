@@ -60,6 +60,14 @@ impl TokenType {
         ALL[self as usize].1
     }
 
+    /// Whether tokens of this type can go to a dictionary.
+    pub fn is_indexable(self) -> bool {
+        !matches!(
+            self,
+            Self::Blank | Self::Tag | Self::Protocol | Self::Entity
+        )
+    }
+
     pub(crate) fn description(self) -> &'static str {
         ALL[self as usize].2
     }

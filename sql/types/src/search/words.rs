@@ -1,31 +1,53 @@
 //! Splits text into tokens. In the C locale, every non-ASCII character is a letter without case.
 
 use std::borrow::Cow;
+use std::ops::Range;
 
 use super::TokenType;
 use crate::locale::{Letters, is_mark};
 
-const WORD_BYTES_MAX: usize = 2046;
+pub(super) const WORD_BYTES_MAX: usize = 2046;
 
-/// Each token in lower case, with its type.
-pub(super) fn tokens(text: &str, letters: Letters) -> impl Iterator<Item = (TokenType, String)> {
+/// The type and the bytes of each token. A compound word or URL comes before its parts. Apart from
+/// those, the tokens cover the text.
+pub(super) fn tokens(
+    text: &str,
+    letters: Letters,
+) -> impl Iterator<Item = (TokenType, Range<usize>)> {
     let text = without_symbols(text, letters);
-    let mut start = 0;
+    let mut end = 0;
     let groups = std::iter::from_fn(move || {
+        let start = end;
         let mut rest = Some(&text[start..]).filter(|rest| !rest.is_empty())?;
         let group = next_tokens(&mut rest);
-        start = text.len() - rest.len();
-        let typed = (0..group.len())
-            .map(|position| (type_of(&group, position), letters.lower(group[position])));
-        Some(Vec::from_iter(typed))
+        end = text.len() - rest.len();
+        if group.is_empty() {
+            let ty = match text.as_bytes()[start..end] {
+                [b'<', _, ..] => TokenType::Tag,
+                [b'&', _, ..] => TokenType::Entity,
+                [.., b':', b'/', b'/'] => TokenType::Protocol,
+                _ => {
+                    end += span(rest, |next| !is_word(next) && !"<&+-/".contains(next));
+                    TokenType::Blank
+                }
+            };
+            return Some(vec![(ty, start..end)]);
+        }
+        let mut typed = Vec::with_capacity(group.len());
+        for (position, token) in group.iter().enumerate() {
+            let at = token.as_ptr().addr() - text.as_ptr().addr();
+            if position > 1 && !token.starts_with('/') {
+                typed.push((TokenType::Blank, at - 1..at));
+            }
+            typed.push((type_of(&group, position), at..at + token.len()));
+        }
+        Some(typed)
     });
-    groups
-        .flatten()
-        .filter(|(_, token)| token.len() <= WORD_BYTES_MAX)
+    groups.flatten()
 }
 
 /// Replaces each byte of the non-ASCII characters that are not letters with a separator.
-pub(super) fn without_symbols(text: &str, letters: Letters) -> Cow<'_, str> {
+fn without_symbols(text: &str, letters: Letters) -> Cow<'_, str> {
     if letters == Letters::Ascii || text.is_ascii() {
         return text.into();
     }
@@ -75,19 +97,6 @@ fn type_of(group: &[&str], position: usize) -> TokenType {
     } else {
         of_letters
     }
-}
-
-/// The byte range of each word, without the compounds that several form.
-pub(super) fn word_ranges(text: &str) -> impl Iterator<Item = std::ops::Range<usize>> {
-    let mut rest = text;
-    let tokens = std::iter::from_fn(move || (!rest.is_empty()).then(|| next_tokens(&mut rest)));
-    let words = tokens.flat_map(|tokens| {
-        let compounds = usize::from(tokens.len() > 1);
-        tokens.into_iter().skip(compounds)
-    });
-    words
-        .map(|word| (word.as_ptr().addr() - text.as_ptr().addr(), word.len()))
-        .map(|(start, length)| start..start + length)
 }
 
 fn is_letter(c: char) -> bool {
@@ -140,7 +149,7 @@ fn next_tokens<'a>(input: &mut &'a str) -> Vec<&'a str> {
             if let Some(end) = Some(1 + span(&window[1..], |c| is_word(c) || c == '#'))
                 .filter(|end| window[*end..].starts_with(';')) =>
         {
-            (end, Vec::new())
+            (end + 1, Vec::new())
         }
         [b'-' | b'+', b'0'..=b'9', ..] => {
             whole(1 + span(&text[1..], |c| c.is_ascii_digit()).max(number_length(&text[1..])))

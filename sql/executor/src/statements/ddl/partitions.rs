@@ -104,6 +104,13 @@ impl Editor {
                 INVALID_OBJECT_DEFINITION,
                 "a partition key cannot be a constant or use a generated column"
             );
+            // Bounds compare the stored text, which has neither type's order.
+            let compares_otherwise =
+                |ty| ty == Type::TsQuery || (ty == Type::TsVector && strategy != Strategy::List);
+            if bound.ty.contains(&compares_otherwise) {
+                let feature = format!("this partition key of type {}", bound.ty);
+                return Err(Error::unsupported(feature));
+            }
             let declared = self.key_clause(&table, &key, &part.collation)?;
             if bound.ty.is_collatable() {
                 let default = self.catalog().locale().collation;

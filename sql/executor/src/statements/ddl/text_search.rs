@@ -161,6 +161,10 @@ impl Editor {
                 self.skip_if(change.missing_ok, removed)?;
                 continue;
             }
+            if !ty.is_indexable() {
+                let feature = format!("a dictionary for the token type \"{alias}\"");
+                return Err(sql_types::Error::unsupported(feature));
+            }
             let old = mapping.insert(ty, dictionaries.clone());
             ensure!(
                 old.is_none() || change.r#override,

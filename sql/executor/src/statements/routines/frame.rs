@@ -344,8 +344,10 @@ impl Bindings {
     fn reference(&self, position: usize) -> Result<Expr> {
         let value = self.value(position);
         match self.frame.variables[position].collation {
-            Some(collation) => with_collation(value, collation),
-            None => Ok(value),
+            Some(collation) if self.frame.casing == Casing::OfCollation => {
+                with_collation(value, collation)
+            }
+            _ => Ok(value),
         }
     }
 

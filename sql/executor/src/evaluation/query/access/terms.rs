@@ -5,7 +5,7 @@ use sql_planner::metadata::Table;
 use sql_planner::{Comparison, Expr, ExprKind};
 use sql_storage::{KeyRange, ScanOptions, View};
 use sql_types::index::{Search, Term};
-use sql_types::{Datum, Result};
+use sql_types::{Collation, Datum, Env, Result};
 
 use super::Keys;
 use super::condition::{Condition, Form, is_fixed, same_value};
@@ -33,6 +33,8 @@ struct Test {
     operand: Expr,
     /// Whether the operand is an array of alternatives.
     is_list: bool,
+    /// The [collation](sql_types::Function::collation) of the operator's call.
+    collation: Option<Collation>,
     selectivity: f64,
 }
 
@@ -127,6 +129,12 @@ impl TermSearch {
             } else {
                 std::slice::from_ref(&value)
             };
+            let letters = match test.collation {
+                Some(collation) => collation.letters(),
+                None if test.operator.starts_with('%') => context.search_letters(),
+                None => context.letters(),
+            };
+            let types = [key.ty.base(), ty];
             let mut alternatives = Vec::new();
             let mut budget = context.budget();
             for operand in operands {
@@ -134,7 +142,7 @@ impl TermSearch {
                 let operand = index.stored_value(test.part, operand);
                 alternatives.push(
                     match class
-                        .search(test.operator, &operand, [key.ty.base(), ty], context)?
+                        .search(test.operator, &operand, types, letters, context)?
                         .under(&prefix)
                     {
                         Search::Spans(spans) if class.is_sparse() => {
@@ -217,6 +225,10 @@ impl Test {
                 )
             }
         };
+        let collation = match &expr.kind {
+            ExprKind::Call(function) => function.collation(),
+            _ => None,
+        };
         index.classes[part]
             .supports(operator, operand.ty.base())
             .then_some(Self {
@@ -225,6 +237,7 @@ impl Test {
                 operator,
                 operand,
                 is_list,
+                collation,
                 selectivity,
             })
     }

@@ -10,7 +10,7 @@ use sql_planner::metadata::{Index, IndexKey, Oid, Table};
 use sql_planner::objects::IndexOptions;
 use sql_syntax::ast::Names;
 use sql_types::index::OperatorClass;
-use sql_types::{Collation, Error, Result};
+use sql_types::{Collation, Error, Result, Type};
 
 use crate::catalog::rules::{BoundIndex, bind_key};
 use crate::statements::ddl::Editor;
@@ -118,6 +118,12 @@ impl Editor {
                     "a unique row that has a field with a nondeterministic collation",
                 ));
             }
+        }
+        // Equal queries can differ in their weights, which their stored form has.
+        let has_query = |key: &sql_planner::Expr| key.ty.contains(&|ty| ty == Type::TsQuery);
+        if (bound.is_key() || bound.is_exclusion()) && bound.keys.iter().any(has_query) {
+            let error = Error::unsupported("a tsquery in a unique key or an exclusion constraint");
+            return Err(error.with_hint("Store the query as text."));
         }
         // Neither has entries. Rows must stay readable under any version of the rules, so their
         // keys are always in byte order.
