@@ -76,6 +76,13 @@ UNSUPPORTED = {
     """SELECT 'I' COLLATE "tr_TR" ~* 'i'""": "Turkish i",
     "CREATE COLLATION c (lc_collate = 'C', lc_ctype = 'C.UTF-8')": "LC_CTYPE",
     'CREATE TABLE x (a text COLLATE "tr-x-icu") PARTITION BY LIST (lower(a))': "case rules.*partition key",
+    "CREATE TABLE x (a tsquery PRIMARY KEY)": "tsquery in a unique key",
+    "CREATE TABLE x (a text[] UNIQUE); ALTER TABLE x ALTER a TYPE tsquery[] USING NULL": "tsquery in a unique key",
+    "CREATE TABLE x (a tsquery, EXCLUDE (a WITH =))": "exclusion constraint",
+    "CREATE TABLE x (a tsquery) PARTITION BY LIST (a)": "partition key of type tsquery",
+    "CREATE TABLE x (a tsvector) PARTITION BY RANGE (a)": "partition key of type tsvector",
+    "CREATE TEXT SEARCH CONFIGURATION c (copy = simple); ALTER TEXT SEARCH CONFIGURATION c ADD MAPPING FOR tag WITH simple": "token type",
+    "CREATE DOMAIN d AS int; SELECT pg_typeof(a) FROM (SELECT 1::d) s (a)": "pg_typeof",
     "SELECT greatest('a'::tsvector, 'b')": "greatest of type tsvector",
     "CREATE COLLATION c (provider = icu, locale = 'de-u-co-phonebk')": "ICU option co-phonebk",
     "CREATE TEXT SEARCH DICTIONARY d (template = ispell)": "template ispell",
@@ -248,6 +255,16 @@ class Tables(unittest.TestCase):
             new.execute(change)
             self.assertEqual(outcome(old, "SELECT k FROM seen WHERE k = 1"), [])
             self.assertIn("40001", [outcome(old, "DELETE FROM written"), outcome(old, "COMMIT")], change)
+
+    def test_an_old_snapshot_cannot_read_past_a_new_policy(self) -> None:
+        sessions = self.database("restricted")
+        admin, ann = sessions["admin"][0], sessions["ann"][0]
+        admin.execute("CREATE TABLE t AS SELECT 1 a; GRANT SELECT ON t TO ann")
+        for change in ("ALTER TABLE t ENABLE ROW LEVEL SECURITY; CREATE POLICY p ON t USING (true)", "ALTER POLICY p ON t USING (false)"):
+            ann.execute("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1")
+            admin.execute(change)
+            self.assertEqual(outcome(ann, "TABLE t"), "40001")
+            ann.execute("ROLLBACK")
 
     def test_ddl_on_rows_newer_than_the_snapshot(self) -> None:
         old, new = (self.enterContext(self.ours.connect()), self.enterContext(self.ours.connect()))

@@ -1,4 +1,4 @@
-//! Decides whether a table can still be written with an older catalog.
+//! Decides whether a table can still be used with an older catalog.
 //!
 //! Above READ COMMITTED, a transaction keeps the definitions of its snapshot. It must not write a
 //! table that has since got an index, a trigger or a constraint. A comment, a further privilege or
@@ -9,7 +9,7 @@ use sql_planner::metadata::{Grants, Oid, Table};
 use sql_planner::objects::{Definition, Object, RelationOptions};
 
 use super::{Catalog, stored};
-use crate::foundation::layout::encode_record;
+use crate::foundation::layout::{encode_record, record};
 
 impl Catalog {
     /// Whether a statement that is valid in this catalog would write `table` just as in `newer`.
@@ -24,6 +24,20 @@ impl Catalog {
                     .is_some_and(|object| object.relation.is_none());
             is_elsewhere || is_new_and_unattached || self.is_equivalent(newer, oid)
         })
+    }
+
+    /// What decides the rows of a table that each role sees, if it has row-level security. The
+    /// catalog must be a committed one.
+    pub(crate) fn row_security(&self, table: Oid) -> Option<(&String, bool, Vec<Option<&Bytes>>)> {
+        let options = self.objects().options(table);
+        if !options.has_row_security {
+            return None;
+        }
+        let objects = self.objects().of_relation(table);
+        let policies = objects.filter(|object| object.policy().is_some());
+        let records = policies.map(|policy| self.records.get(&(record::OBJECT, policy.oid)));
+        let owner = &self.table(table)?.owner;
+        Some((owner, options.forces_row_security, Vec::from_iter(records)))
     }
 
     /// Whether a definition, as this catalog has it, may bear on writes to a table.

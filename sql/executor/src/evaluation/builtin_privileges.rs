@@ -5,7 +5,7 @@
 //! they are checked where they are used.
 
 use sql_planner::metadata::Privilege;
-use sql_planner::objects::{Builtin, BuiltinKind, Language};
+use sql_planner::objects::{Builtin, BuiltinKind, Language, Objects};
 use sql_planner::{Access, Expr, ExprKind};
 use sql_types::{Datum, Function, Result, SPREAD_CALL, signatures_named};
 
@@ -15,12 +15,19 @@ use crate::foundation::names::READ_ALL_DATA;
 use crate::foundation::settings::is_privileged;
 
 impl Context {
+    /// The objects with the current privileges on a built-in one.
+    pub(super) fn objects_for(&self, builtin: &Builtin) -> &Objects {
+        let catalog = self.catalog_for(|catalog| Some(catalog.objects().builtin(builtin)?.oid));
+        catalog.objects()
+    }
+
     /// Whether `user` has a privilege on the whole of a built-in object.
     pub fn holds_builtin(&self, user: &str, builtin: &Builtin, privilege: Privilege) -> bool {
-        let is_granted = match self.catalog().objects().builtin(builtin) {
+        let objects = self.objects_for(builtin);
+        let is_granted = match objects.builtin(builtin) {
             None => builtin.public_privileges().contains(&privilege),
             Some(_) => {
-                let list = self.catalog().objects().builtin_access_list(builtin);
+                let list = objects.builtin_access_list(builtin);
                 let mut entries = list.entries().iter();
                 entries.any(|own| own.covers(privilege, None) && self.inherits(user, &own.grantee))
             }
@@ -53,7 +60,12 @@ impl Context {
 
     /// Whether the user may lack a privilege that every role has at first.
     pub(crate) fn has_builtin_restrictions(&self) -> bool {
-        self.catalog().objects().has_builtins() && !self.is_superuser()
+        let mut catalogs = self
+            .scope
+            .newer_catalog()
+            .into_iter()
+            .chain([&**self.catalog()]);
+        catalogs.any(|catalog| catalog.objects().has_builtins()) && !self.is_superuser()
     }
 
     pub(crate) fn require_system_schema(&self, name: &str) -> Result<()> {

@@ -7,6 +7,7 @@ use sql_planner::{Access, AccessKind};
 use sql_types::{Error, Result, Type};
 
 use super::Context;
+use crate::catalog::Catalog;
 use crate::foundation::layout;
 use crate::foundation::names::{
     READ_ALL_DATA, WRITE_ALL_DATA, is_system_schema, is_temporary_schema,
@@ -14,6 +15,53 @@ use crate::foundation::names::{
 use crate::syntax::ObjectKind;
 
 impl Context {
+    /// The catalog that has the current state of an object with privileges or members. That is the
+    /// [newer](super::Scope::newer_catalog) one, unless this transaction has changed the object.
+    pub(super) fn catalog_for(&self, find: impl Fn(&Catalog) -> Option<Oid>) -> &Catalog {
+        let own = &**self.catalog();
+        let is_changed = |catalog: &Catalog| find(catalog).is_some_and(|oid| own.has_changed(oid));
+        let newer = self.scope.newer_catalog();
+        newer
+            .filter(|newer| !is_changed(own) && !is_changed(newer))
+            .unwrap_or(own)
+    }
+
+    /// The current state of the object that [holds](sql_planner::objects::Objects::holder) further
+    /// privileges on this one.
+    fn current_holder(&self, oid: Oid) -> Option<&Object> {
+        let catalog = self.catalog_for(|catalog| Some(catalog.objects().holder(oid)?.oid));
+        catalog.objects().holder(oid)
+    }
+
+    /// The owner and the grants of an object, if they may differ from those in the snapshot.
+    fn newer_access(&self, oid: Oid) -> Option<(&str, &Grants)> {
+        let newer = self.scope.newer_catalog()?;
+        if self.catalog().has_changed(oid) {
+            None
+        } else if let Some(table) = newer.table(oid) {
+            Some((table.owner.as_str(), &table.grants))
+        } else if let Some(schema) = newer.schema_by_oid(oid) {
+            Some((schema.owner.as_str(), &schema.grants))
+        } else {
+            let object = newer.objects().get(oid)?;
+            Some((object.owner.as_str(), &object.grants))
+        }
+    }
+
+    /// A statement is bound with the policies of its snapshot, so they must not have changed.
+    fn require_current_policies(&self, table: &Table) -> Result<()> {
+        let own = self.catalog().committed();
+        let newer = self.scope.newer_catalog();
+        ensure!(
+            newer.is_none_or(|newer| newer.row_security(table.oid) == own.row_security(table.oid)),
+            SERIALIZATION_FAILURE,
+            "could not serialize access due to a concurrent change of the row-level security of \
+             table \"{}\"",
+            table.name
+        );
+        Ok(())
+    }
+
     /// Whether `user` owns the relation or was granted the privilege.
     pub fn has_privilege(&self, user: &str, table: &Table, privilege: Privilege) -> bool {
         if is_system_schema(&table.schema) {
@@ -36,12 +84,12 @@ impl Context {
         if self.has_privilege(user, table, privilege) {
             return true;
         }
-        let objects = self.catalog().objects();
         let holder = if is_system_schema(&table.schema) {
-            let record = objects.builtin(&Builtin::relation(table));
+            let builtin = Builtin::relation(table);
+            let record = self.objects_for(&builtin).builtin(&builtin);
             record.map(|object| &**object)
         } else {
-            objects.holder(table.oid)
+            self.current_holder(table.oid)
         };
         let entries = holder.iter().flat_map(|holder| &holder.detailed_grants);
         let granted: Vec<_> = entries
@@ -60,7 +108,8 @@ impl Context {
         grants: &Grants,
         privilege: Privilege,
     ) -> bool {
-        let holder = self.catalog().objects().holder(oid);
+        let (owner, grants) = self.newer_access(oid).unwrap_or((owner, grants));
+        let holder = self.current_holder(oid);
         let is_revoked =
             holder.is_some_and(|holder| holder.revoked_from_owner.contains(&privilege));
         if (!is_revoked && self.inherits(user, owner)) || self.is_superuser_role(user) {
@@ -106,7 +155,7 @@ impl Context {
         if let Some(ty) = Type::from_oid(oid) {
             return self.holds_builtin(user, &Builtin::of_type(ty), Privilege::Usage);
         }
-        self.catalog().objects().get(oid).is_none_or(|ty| {
+        self.current_holder(oid).is_none_or(|ty| {
             !ty.is_private_type || self.holds(user, oid, &ty.owner, &ty.grants, Privilege::Usage)
         })
     }
@@ -126,12 +175,13 @@ impl Context {
 
     /// Whether `user` has a privilege on the database.
     pub fn has_database_privilege(&self, user: &str, privilege: Privilege) -> bool {
-        let objects = self.catalog().objects();
+        let catalog = self.catalog_for(|catalog| Some(catalog.objects().database()?.oid));
+        let objects = catalog.objects();
         let oid = objects.database().map_or(0, |object| object.oid);
         self.holds(
             user,
             oid,
-            self.catalog().database_owner(),
+            catalog.database_owner(),
             objects.database_grants(),
             privilege,
         )
@@ -236,8 +286,12 @@ impl Context {
                 self.authorize_system_table(access)?;
                 continue;
             };
+            self.require_current_policies(table)?;
             if let Some(view) = access.through_view {
-                let owner = &self.catalog().require(view)?.owner;
+                let owner = match self.newer_access(view) {
+                    Some((owner, _)) => owner,
+                    None => self.catalog().require(view)?.owner.as_str(),
+                };
                 if !self.has_column_privilege(owner, table, privilege, &access.columns) {
                     return Err(denied(table));
                 }

@@ -28,8 +28,7 @@ impl Context {
         let mut pending = Vec::from_iter(self.members(role));
         let mut seen = BTreeSet::new();
         while let Some(name) = pending.pop() {
-            let is_inert =
-                must_inherit && self.role_definition(name).is_some_and(|own| !own.inherits);
+            let is_inert = must_inherit && self.current_role(name).is_some_and(|own| !own.inherits);
             if is_inert || !seen.insert(name) {
                 continue;
             }
@@ -48,7 +47,7 @@ impl Context {
             _ => MONITORING_ROLES.contains(&role).then_some(MONITOR),
         };
         let granted = self
-            .role_definition(role)
+            .current_role(role)
             .into_iter()
             .flat_map(|role| &role.members);
         granted.map(String::as_str).chain(implicit)
@@ -59,10 +58,16 @@ impl Context {
         self.catalog().objects().role(name)?.role()
     }
 
+    /// The same, as privilege checks see it.
+    fn current_role(&self, name: &str) -> Option<&sql_planner::objects::Role> {
+        let catalog = self.catalog_for(|catalog| Some(catalog.objects().role(name)?.oid));
+        catalog.objects().role(name)?.role()
+    }
+
     /// Whether `member`, or a role that it belongs to, may grant `role` to others.
     pub fn administers(&self, member: &str, role: &str) -> bool {
         let mut admins = self
-            .role_definition(role)
+            .current_role(role)
             .into_iter()
             .flat_map(|role| &role.admins);
         self.is_superuser_role(member) || admins.any(|admin| self.is_member(member, admin))
@@ -115,11 +120,9 @@ impl Context {
 
     /// Whether the policies of a table apply to a role.
     pub fn is_restricted(&self, role: &str, table: &Table) -> bool {
-        let objects = self.catalog().objects();
-        let options = objects.options(table.oid);
-        let bypasses = objects
-            .role(role)
-            .and_then(|role| role.role())
+        let options = self.catalog().objects().options(table.oid);
+        let bypasses = self
+            .current_role(role)
             .is_some_and(|role| role.bypasses_row_security);
         options.has_row_security
             && !bypasses

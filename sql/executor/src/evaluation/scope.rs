@@ -22,6 +22,8 @@ pub(crate) struct Scope {
     pub(crate) session: Arc<SessionState>,
     pub(crate) transaction: Transaction,
     pub(crate) catalog: Arc<Catalog>,
+    /// See [`Scope::refresh_privileges`].
+    pub(crate) latest_catalog: Option<Arc<Catalog>>,
     /// Keeps every type that the session has used since it was last cleared: those that statements
     /// have defined, and those of their plans and catalogs. A new statement clears it, unless a
     /// clone shows that something earlier is still alive, such as a cursor.
@@ -83,6 +85,7 @@ impl Scope {
             session,
             transaction,
             catalog,
+            latest_catalog: None,
             types: TypeArena::default(),
             interrupt,
             memory,
@@ -134,17 +137,34 @@ impl Scope {
 
     /// This scope with the newest catalog, which is read without giving the transaction a snapshot.
     pub(crate) async fn with_latest_catalog(&self) -> Result<Self> {
-        let lookup = self.session.database.store.begin(Isolation::ReadCommitted);
-        let committed = Box::pin(
-            self.session
-                .instance
-                .catalog(&self.session.database, &lookup),
-        )
-        .await?;
-        Maintainers::start(&self.session, &committed);
         Ok(Self {
-            catalog: self.catalog.rebase(committed),
+            catalog: self.catalog.rebase(self.load_latest_catalog().await?),
             ..self.clone()
         })
+    }
+
+    async fn load_latest_catalog(&self) -> Result<Arc<Catalog>> {
+        let database = &self.session.database;
+        let lookup = database.store.begin(Isolation::ReadCommitted);
+        let committed = Box::pin(self.session.instance.catalog(database, &lookup)).await?;
+        Maintainers::start(&self.session, &committed);
+        Ok(committed)
+    }
+
+    /// Whether the next statement runs on an earlier one's snapshot, and is subject to privileges.
+    pub(crate) fn may_have_old_privileges(&self) -> bool {
+        self.transaction.keeps_snapshot() && !self.session.settings().identity.is_superuser
+    }
+
+    /// Such a statement has the definitions of its snapshot, but the privileges of this moment.
+    pub(crate) async fn refresh_privileges(&mut self) -> Result<()> {
+        self.latest_catalog = Some(self.load_latest_catalog().await?);
+        Ok(())
+    }
+
+    /// The committed catalog with the statement's privileges, if that is newer than its own.
+    pub(crate) fn newer_catalog(&self) -> Option<&Catalog> {
+        let latest = self.latest_catalog.as_deref();
+        latest.filter(|latest| latest.version > self.catalog.version)
     }
 }

@@ -79,6 +79,17 @@ impl Session {
         if self.scope.transaction.isolation() == Isolation::Serializable {
             Box::pin(self.defer_if_asked(source)).await?;
         }
+        self.scope.latest_catalog = None;
+        let needs_privileges = !matches!(
+            source.statement,
+            Statement::Empty | Statement::Transaction(_)
+        );
+        if needs_privileges && self.scope.may_have_old_privileges() {
+            let interrupt = self.scope.interrupt.clone();
+            interrupt
+                .run(Box::pin(self.scope.refresh_privileges()))
+                .await?;
+        }
         let keys = self.scope.transaction.key_counts();
         let mut outcome = Box::pin(self.run_until_done(source, arguments, is_before_sync)).await?;
         self.copying = Execution::new(&self.scope, &source.statistics, sql, keys)

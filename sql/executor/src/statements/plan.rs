@@ -63,6 +63,8 @@ pub(crate) struct Plan {
     search_path: Arc<[String]>,
     /// Whose policies were applied, and whether they may be.
     security: (Arc<str>, bool),
+    /// That of the [newer catalog](Scope::newer_catalog) whose privileges it was bound with.
+    privileges_generation: Option<u64>,
 }
 
 /// How much of a query's result its consumer reads. A statement that changes rows always runs to
@@ -221,6 +223,7 @@ impl Plan {
             ),
             types,
             generation: catalog.generation,
+            privileges_generation: context.scope.newer_catalog().map(|own| own.generation),
             scan_methods: catalog.scan_methods,
             search_path: context.settings.search_path.clone(),
         })
@@ -229,6 +232,7 @@ impl Plan {
     pub(crate) fn is_valid(&self, scope: &Scope) -> bool {
         let settings = &scope.session.variables().settings.current;
         self.generation == scope.catalog.generation
+            && self.privileges_generation == scope.newer_catalog().map(|own| own.generation)
             && self.scan_methods == settings.scan_methods
             && self.search_path == settings.search_path
             && self.security.0 == settings.identity.role
