@@ -13,13 +13,13 @@ from typing import Any
 import psycopg
 
 from e2e.released import LEVEL, RELEASES, unpack
-from judge import resp
+from judge import memcached, resp
 from judge.async_group import async_group, wait_copied
 from judge.errors import Refused
 from judge.polling import wait_for
 from judge.replica_set import Node, ReplicaSet
 from judge.sharded import ShardedCluster
-from judge.sql import Endpoint, partitioned, sql_process
+from judge.sql import Endpoint, outcome, partitioned, sql_process
 from judge.suite import run_functions, with_arguments
 from replica_set.upgrade_steps import WORKLOAD, Call, Load, Workload, finalize, lead, restart, under_load, wait_level
 
@@ -43,6 +43,27 @@ SQL_WORKLOAD: Workload = [
     ("INSERT INTO event VALUES ($n, '[$n]', 'new') ON CONFLICT DO NOTHING", "SELECT detail->>0 FROM event WHERE id = $n", b"$n"),
     ("UPDATE event SET state = 'paid$n' WHERE id = $n", "SELECT id FROM event WHERE state = 'paid$n'", b"$n"),
 ]
+# Release 0.3.0 computes other values for these than a query does now. Each has the value for 'IŞIK' that a query looks for.
+CASED_KEYS = {
+    'lower(a COLLATE "tr-x-icu")': "'ışık'",
+    "by_clause(a)": "'ışık'",
+    "by_call(a)": "'ışık'",
+    "by_domain(a)": "'ışık'",
+    "by_column(a)": "'ışık'",
+    "by_order(a)": "true",
+}
+CASED_SCHEMA = """
+    CREATE DOMAIN turkish AS text COLLATE "tr-x-icu"; CREATE TABLE sample (word text COLLATE "tr-x-icu");
+    CREATE FUNCTION by_clause(a text) RETURNS text IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN lower(a COLLATE "tr-x-icu"); END';
+    CREATE FUNCTION by_call(a text) RETURNS text IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN by_clause(a); END';
+    CREATE FUNCTION by_domain(a text) RETURNS text IMMUTABLE LANGUAGE sql AS 'SELECT lower(a::turkish)';
+    CREATE FUNCTION by_column(a text) RETURNS text IMMUTABLE LANGUAGE plpgsql
+        AS 'DECLARE w sample.word%TYPE = a; BEGIN RETURN lower(w); END';
+    CREATE FUNCTION by_order(a text) RETURNS bool IMMUTABLE LANGUAGE plpgsql AS $$DECLARE w turkish = a; BEGIN RETURN w > 'a'; END$$;
+    CREATE FUNCTION plain(a text) RETURNS text IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN lower(a); END';
+    CREATE TABLE cased (id int PRIMARY KEY, a text); INSERT INTO cased VALUES (1, 'IŞIK'), (2, 'IRMAK');
+    CREATE INDEX ON cased (plain(a))
+"""
 # A broken connection, an unknown outcome, a serialization failure, a shutdown and an unavailable leader.
 RETRIED_SQLSTATES = {None, "08007", "40001", "57P01", "57P03"}
 
@@ -80,6 +101,76 @@ def replica_set(old: Release, new: Release) -> None:
         print("  upgrading again")
         app.roll(group, group.nodes, new)
         app.finish(new)
+
+
+def case_mapping(old: Release, new: Release) -> None:
+    """Both releases write to the old one's indexes. The new one uses those that it would compute otherwise only after `REINDEX`."""
+    group = ReplicaSet(str(old.server), 2)
+    configure(group, old)
+    upgraded, other = group.nodes
+    with group:
+        query(other, "; ".join([CASED_SCHEMA, *(f"CREATE UNIQUE INDEX ON cased (({key}), id)" for key in CASED_KEYS)]))
+        restart(group, upgraded, *new.command)
+        with Endpoint(upgraded.spare_port).wait_ready() as session, Endpoint(other.spare_port).wait_ready() as old_session:
+
+            def check(is_rebuilt: bool) -> None:
+                for key, value in {**CASED_KEYS, "plain(a)": "'işik'"}.items():
+                    sql = f"SELECT id FROM cased WHERE {key} = {value}"
+                    assert outcome(session, sql) == [(3,)], key
+                    assert ("Index Cond" in str(outcome(session, f"EXPLAIN {sql}"))) == (is_rebuilt or key not in CASED_KEYS), key
+
+            for connection in (session, old_session):
+                connection.execute("SET enable_seqscan = off")
+            session.execute("DELETE FROM cased WHERE id = 1; INSERT INTO cased VALUES (3, 'IŞIK')")
+            old_session.execute("UPDATE cased SET a = '1' WHERE id = 2")
+            check(is_rebuilt=False)
+            for key in CASED_KEYS:
+                [(value,)] = outcome(old_session, f"SELECT {key} FROM cased WHERE id = 3")
+                sql = f"SELECT id FROM cased WHERE {key} = '{value}' AND id <> 2"
+                assert "Index Cond" in str(outcome(old_session, f"EXPLAIN {sql}")), key
+                assert outcome(old_session, sql) == [(3,)], key
+            session.execute("REINDEX TABLE cased")
+            check(is_rebuilt=True)
+            assert outcome(old_session, "DELETE FROM cased") == "55000"
+
+
+def delayed_flush(old: Release, new: Release) -> None:
+    """The old release could not apply its record."""
+    group = ReplicaSet(str(old.server), 2)
+    for node in group.nodes:
+        node.flags += ["--memcached-port", str(node.spare_port)]
+    upgraded, other = group.nodes
+    with group:
+        restart(group, upgraded, *new.command)
+        lead(group, upgraded)
+        with memcached.Connection(upgraded.spare_port) as client:
+            reply = client.ask("flush_all 1000")
+            assert reply.startswith("SERVER_ERROR") and "finalize-upgrade" in reply, reply
+        restart(group, other, *new.command)
+        finalize(str(new.server), group.leader(), 0, "--yes")
+        with memcached.Connection(group.leader().spare_port) as client:
+            wait_for("the flush to be accepted", lambda: client.ask("flush_all 1000") == "OK")
+
+
+def changes_of_users(old: Release, new: Release) -> None:
+    """Groups of both releases confirm each other's changes. A new first group replies `UNKNOWN` if an old one lacks a change."""
+    with ShardedCluster(str(old.server), groups=3, nodes=1) as cluster:
+        main, second, third = cluster.groups.values()
+
+        def add_user(node: Node, user: str) -> None:
+            assert wait_for("a change of users", lambda: node.call("ACL", "SETUSER", user, "on")) == b"OK"
+            wait_for("its copies", lambda: all(each.call("ACL", "GETUSER", user) for each in cluster.live()))
+
+        for step, (group, release) in enumerate([(second, new), (main, new), (second, old)]):
+            restart(group, group.nodes[0], *release.command)
+            for number, node in enumerate(cluster.live()):
+                add_user(node, f"user{step}{number}")
+        third.nodes[0].pause()
+        with main.nodes[0].client() as client:
+            reply = str(client.call("ACL", "DELUSER", "user00"))
+            assert "UNKNOWN" in reply and reply.endswith("do not have it yet: g2"), reply
+        third.nodes[0].resume()
+        wait_for("the old group to catch up", lambda: third.call("ACL", "GETUSER", "user00") is None)
 
 
 def sharded(old: Release, new: Release) -> None:
@@ -370,6 +461,7 @@ def main() -> None:
     arguments = parser.parse_args()
     old = Release(arguments.old / "corewheel", arguments.old / "corewheel-sql")
     cases = [replica_set, sharded, asynchronous_group, unfinalized_replica_set, unfinalized_cluster, linked_regions]
+    cases += [case_mapping, delayed_flush, changes_of_users]
     run_functions(with_arguments(cases, old, Release(arguments.new, arguments.new_sql)), names=arguments.cases)
 
 
