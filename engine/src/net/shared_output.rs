@@ -15,6 +15,8 @@ const COPIED_BYTES: usize = 4096;
 /// One flush sends no further pieces after this much, so that a fast reader does not delay other
 /// clients.
 const FLUSH_BYTES: usize = 1 << 20;
+/// An output buffer of this size is kept for the line ending of the next value.
+const OUTPUT_BYTES_RETAINED: usize = 8;
 /// A header and a value.
 const USUAL_PIECES: usize = 2;
 /// The most parts of one system call.
@@ -115,14 +117,14 @@ impl Connection {
         more: &mut Vec<u8>,
         pieces: impl IntoIterator<Item = Piece>,
     ) {
-        let mut earlier = std::mem::take(&mut self.output);
         // Usually `more` is just a header, and copying it costs less than growing a buffer.
-        if earlier.is_empty() {
-            earlier = more.clone();
-            more.clear();
+        let earlier = if self.output.is_empty() {
+            more.clone()
         } else {
-            earlier.append(more);
-        }
+            self.output.extend_from_slice(more);
+            std::mem::take(&mut self.output)
+        };
+        more.clear();
         let shared = self
             .shared_output
             .get_or_insert_with(|| Box::new(SharedOutput::new()));
@@ -221,7 +223,8 @@ impl Connection {
             };
             if let Some(output_bytes) = taken_bytes.checked_sub(shared.unsent_bytes) {
                 self.shared_output = None;
-                self.output = self.output[output_bytes..].to_vec();
+                self.output.drain(..output_bytes);
+                self.output.shrink_to(OUTPUT_BYTES_RETAINED);
                 return (Flushed::All, unsent_before + output_bytes);
             }
             shared.advance(taken_bytes);

@@ -404,7 +404,7 @@ impl<K: Kernel> Core<K> {
         }
         // The periodic tick is due sooner than this. The limit saves a division.
         let until_ns = until_ns.min(SLEEP_NS_MAX);
-        Wait::AtMost(Duration::new(0, until_ns as u32))
+        Wait::AtMost(Duration::from_nanos(until_ns))
     }
 
     /// When the subsystems that a quiet iteration skips next have work.

@@ -34,7 +34,9 @@ use base::slot_map::CoreId;
 use netio::{ConnId, Kernel};
 use persistence::wal::buffer::PartTag;
 use shards::shard::HashedKey;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 use telemetry::slowlog::{Deferred, SlowlogRef};
 use wire::{Proto, Reply};
 
@@ -63,8 +65,9 @@ pub struct OneHopTxn {
     pushes: Option<Arc<PushGroup>>,
     /// When it was sent.
     now: u64,
-    /// The timestamp of its publication, set by the first participant to receive it.
-    ordered_ms: OnceLock<u64>,
+    /// The timestamp of its publication, set by the first participant to receive it. Until then
+    /// it is 0.
+    ordered_ms: AtomicU64,
 }
 
 /// One core's transactions in flight. Their number is bounded by the connections' reply windows.
@@ -184,14 +187,24 @@ impl OneHopTxn {
             propagated_with: None,
             pushes: None,
             now: 0,
-            ordered_ms: OnceLock::new(),
+            ordered_ms: AtomicU64::new(0),
         }
     }
 
     /// The part that has arrived on `core` at `now`, ready to be scheduled.
     pub(crate) fn arrive(self: Arc<Self>, core: CoreId, now: u64) -> ShardTask {
-        self.ordered_ms.get_or_init(|| now.max(self.now));
+        if self.ordered_ms().is_none() {
+            // If this fails, another participant has just set it.
+            let ordered_ms = now.max(self.now);
+            let _ = self
+                .ordered_ms
+                .compare_exchange(0, ordered_ms, Relaxed, Relaxed);
+        }
         ShardTask::Part(core, self)
+    }
+
+    fn ordered_ms(&self) -> Option<u64> {
+        Some(self.ordered_ms.load(Relaxed)).filter(|ms| *ms != 0)
     }
 
     pub(super) fn footprint(&self, core: CoreId) -> Footprint<'_> {
@@ -275,7 +288,7 @@ impl<K: Kernel> Core<K> {
         txn.handle = handle;
         txn.is_multi = is_multi;
         txn.now = self.now_ms();
-        txn.ordered_ms = OnceLock::new();
+        txn.ordered_ms = AtomicU64::new(0);
 
         let is_grouped = txn.plan.cores().len() > 1
             && self

@@ -37,27 +37,38 @@ fn braced(key: &[u8]) -> &[u8] {
 /// eight bytes at a time.
 #[inline(always)]
 fn scan(bytes: &[u8]) -> (u16, bool) {
-    let (first, eights) = bytes.as_rchunks::<8>();
-    let mut crc = 0;
-    for (index, byte) in first.iter().enumerate() {
-        crc ^= CRC16_TABLES[first.len() - 1 - index][*byte as usize];
-    }
+    let (mut crc, eights) = match bytes.as_rchunks::<8>() {
+        // The first step has no earlier checksum to include.
+        ([], [first, eights @ ..]) => (crc_of_eight(first), eights),
+        (first, eights) => {
+            let mut crc = 0;
+            for (index, byte) in first.iter().enumerate() {
+                crc ^= CRC16_TABLES[first.len() - 1 - index][*byte as usize];
+            }
+            (crc, eights)
+        }
+    };
     let mut braces = crc;
     for eight in eights {
-        // Written out, because an iterator would make unoptimized builds several times slower here.
-        let own = CRC16_TABLES[7][eight[0] as usize]
-            ^ CRC16_TABLES[6][eight[1] as usize]
-            ^ CRC16_TABLES[5][eight[2] as usize]
-            ^ CRC16_TABLES[4][eight[3] as usize]
-            ^ CRC16_TABLES[3][eight[4] as usize]
-            ^ CRC16_TABLES[2][eight[5] as usize]
-            ^ CRC16_TABLES[1][eight[6] as usize]
-            ^ CRC16_TABLES[0][eight[7] as usize];
+        let own = crc_of_eight(eight);
         braces |= own;
         crc =
             own ^ CRC16_TABLES[7][(crc >> 8) as u8 as usize] ^ CRC16_TABLES[6][crc as u8 as usize];
     }
     (crc as u16, braces >> 16 != 0)
+}
+
+/// Written out, because an iterator would make unoptimized builds several times slower here.
+#[inline(always)]
+fn crc_of_eight(eight: &[u8; 8]) -> u32 {
+    CRC16_TABLES[7][eight[0] as usize]
+        ^ CRC16_TABLES[6][eight[1] as usize]
+        ^ CRC16_TABLES[5][eight[2] as usize]
+        ^ CRC16_TABLES[4][eight[3] as usize]
+        ^ CRC16_TABLES[3][eight[4] as usize]
+        ^ CRC16_TABLES[2][eight[5] as usize]
+        ^ CRC16_TABLES[1][eight[6] as usize]
+        ^ CRC16_TABLES[0][eight[7] as usize]
 }
 
 /// `CRC16_TABLES[n][b]` is the checksum of byte `b` followed by `n` zeros, which is that byte's

@@ -198,7 +198,8 @@ pub struct Head {
     bytes: u128,
     mask: u128,
     /// For the head of `CACHE.GET`, which is one byte longer: its first 16 bytes and the last.
-    long: Option<(u128, u8)>,
+    /// With a `u128` in it, the tag of an `Option<Head>` would be 16 bytes long.
+    long: Option<([u8; 16], u8)>,
 }
 
 impl Head {
@@ -236,7 +237,8 @@ impl Head {
             name,
             bytes: bytes & (mask | 0xFF),
             mask,
-            long: (end as usize == LONG_HEAD_BYTES).then(|| (bytes, input[LONG_HEAD_BYTES - 1])),
+            long: (end as usize == LONG_HEAD_BYTES)
+                .then(|| (bytes.to_le_bytes(), input[LONG_HEAD_BYTES - 1])),
         })
     }
 
@@ -248,8 +250,9 @@ impl Head {
         };
         let bytes = u128::from_le_bytes(*bytes);
         bytes & self.mask == self.bytes
-            || (self.long)
-                .is_some_and(|(first, last)| bytes == first && rest.first() == Some(&last))
+            || (self.long).is_some_and(|(first, last)| {
+                bytes.to_le_bytes() == first && rest.first() == Some(&last)
+            })
     }
 
     /// Parses a request with this head, like [`wire::parse`], and returns its length.
@@ -260,10 +263,11 @@ impl Head {
         let mut at = (self.name.start + self.name.len) as usize + 2;
         let from = spans.len();
         spans.push(self.name);
-        while spans.len() < from + self.args {
+        for _ in 1..self.args {
             let Some((len, header_len)) = input.get(at..).and_then(|rest| short_header(rest, b'$'))
             else {
-                break;
+                spans.truncate(from);
+                return None;
             };
             spans.push(Span {
                 start: (at + header_len) as u32,
@@ -271,7 +275,7 @@ impl Head {
             });
             at += header_len + len + 2;
         }
-        if spans.len() < from + self.args || at > input.len() {
+        if at > input.len() {
             spans.truncate(from);
             return None;
         }

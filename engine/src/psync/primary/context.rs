@@ -354,6 +354,7 @@ impl<K: Kernel, C: Connections> Context<'_, K, C> {
         let Some(coordinator) = &mut self.state.coordinator else {
             unreachable!("only core 0 receives {message:?}")
         };
+        coordinator.set_time(self.now.monotonic);
         match message {
             Message::Wish(mut request) => {
                 request

@@ -299,15 +299,14 @@ impl Coordinator {
         self.fence_due()
     }
 
-    /// Whether [`Coordinator::poll`] has work. If not, this only advances the clock.
-    #[inline]
-    pub(super) fn needs_poll(&mut self, now: MonotonicNs) -> bool {
+    /// Whether [`Coordinator::poll`] has work.
+    pub(super) fn needs_poll(&self) -> bool {
         // The link thread's updates arrive without a message.
-        let has_work = self.has_work() || self.relayed.is_some();
-        if !has_work {
-            self.now = now;
-        }
-        has_work
+        self.has_work() || self.relayed.is_some()
+    }
+
+    pub(super) fn set_time(&mut self, now: MonotonicNs) {
+        self.now = now;
     }
 
     /// The number of online replicas that acknowledged within `lag_max_s` seconds.

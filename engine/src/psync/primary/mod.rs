@@ -78,6 +78,8 @@ pub struct SyncRequest {
 
 /// One core's replication state.
 pub(crate) struct Replication {
+    /// Anything here needs polling. This spares every iteration of the event loop the checks.
+    is_active: bool,
     /// Only on core 0.
     coordinator: Option<Box<Coordinator>>,
     full_sync: Option<FullSync>,
@@ -133,19 +135,22 @@ pub(crate) trait SharedShutdown {
 }
 
 impl Replication {
-    /// Whether [`Context::poll`] must run in this iteration. If not, this advances the
-    /// coordinator's clock in its place.
+    /// Whether [`Context::poll`] must run in this iteration.
     #[inline]
-    pub(crate) fn needs_poll(&mut self, effects: &Effects, now: MonotonicNs) -> bool {
-        !effects.is_empty()
-            || self.full_sync.is_some()
+    pub(crate) fn needs_poll(&self, effects: &Effects) -> bool {
+        self.is_active || !effects.is_empty()
+    }
+
+    /// Call after anything that may have given this core work.
+    pub(crate) fn update_activity(&mut self) {
+        self.is_active = self.full_sync.is_some()
             || !self.uncommitted.is_empty()
             || !self.replicas.is_empty()
             || !self.publications.is_empty()
             || self
                 .coordinator
-                .as_mut()
-                .is_some_and(|coordinator| coordinator.needs_poll(now))
+                .as_deref()
+                .is_some_and(Coordinator::needs_poll);
     }
 
     /// When there is replication work even without a new message.
@@ -157,6 +162,9 @@ impl Replication {
         wal: &WalBuffer,
         queues: &mut impl Queues,
     ) -> Option<MonotonicNs> {
+        if !self.needs_poll(effects) {
+            return None;
+        }
         // Without capacity, this core is woken when there is some again.
         let mut can_send_to = |core| core == me || queues.has_capacity(core);
         let has_unsent = !effects.is_empty() || !self.publications.is_empty();
@@ -192,6 +200,7 @@ impl Replication {
         if self.is_streaming && self.publications.len() < PUBLICATION_BYTES_MAX {
             let command: &[u8] = if is_sharded { b"SPUBLISH" } else { b"PUBLISH" };
             effects::put_array(&[command, channel, message], &mut self.publications);
+            self.is_active = true;
         }
     }
 
@@ -266,6 +275,7 @@ impl Replication {
                     if coordinator.has_work()
                         || (shared.awaits_replicas() && !coordinator.confirm_final_offset())
                     {
+                        self.update_activity();
                         return true;
                     }
                     shared.publish_forwarded(coordinator.status().offset);
@@ -310,6 +320,7 @@ impl Replication {
             ))
         });
         Replication {
+            is_active: false,
             coordinator,
             full_sync: None,
             cancelled: 0,

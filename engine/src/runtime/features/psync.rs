@@ -53,6 +53,7 @@ impl<K: Kernel> Core<K> {
         };
         step(&mut context);
         let actions = context.actions;
+        self.replication.update_activity();
         self.run_psync_actions(actions);
     }
 
@@ -292,10 +293,7 @@ impl<K: Kernel> Core<K> {
     /// Runs the primary's replication work, once per event-loop iteration.
     #[inline]
     pub(crate) fn replicate(&mut self) {
-        if self
-            .replication
-            .needs_poll(&self.executor.effects, self.now.monotonic)
-        {
+        if self.replication.needs_poll(&self.executor.effects) {
             self.with_psync(|psync| psync.poll());
         }
     }

@@ -60,7 +60,7 @@ impl<K: Kernel> Core<K> {
             return self.fail_part(conn_core, slot, BURST_TOO_LARGE);
         }
 
-        let ordered_ms = txn.ordered_ms.get().copied().unwrap_or(txn.now);
+        let ordered_ms = txn.ordered_ms().unwrap_or(txn.now);
         let shard_ms = self.merge_clock(ordered_ms);
         // After a wait, the shard's clock may be later. A write cannot go back, since it is logged
         // with its time.
@@ -159,9 +159,9 @@ impl KeyLocks {
     pub(crate) fn expiry_clock_ms(&self, now: u64) -> u64 {
         // Timestamps follow the order of the queue, so the first part is the oldest.
         let oldest = self.queued().find_map(|task| match task {
-            ShardTask::Part(_, txn) => txn.ordered_ms.get(),
+            ShardTask::Part(_, txn) => txn.ordered_ms(),
             _ => None,
         });
-        oldest.map_or(now, |oldest_ms| now.min(*oldest_ms))
+        oldest.map_or(now, |oldest_ms| now.min(oldest_ms))
     }
 }

@@ -16,6 +16,7 @@ const HEADER_BYTES: usize = size_of::<u128>();
 /// What a bulk string has besides its contents and the digits of its length: `$` and two line
 /// endings.
 const BULK_FRAMING_BYTES: usize = 5;
+const SHORT_ELEMENT_BYTES: usize = 32;
 /// The value of an ASCII digit.
 const DIGIT_MASK: u8 = 0xf;
 
@@ -187,9 +188,17 @@ impl SplitReplies {
             }
         }
         Reply::new(out, command.proto).array(elements.len());
-        elements
-            .iter()
-            .for_each(|element| out.extend_from_slice(&bytes[element.clone()]));
+        for element in elements {
+            // A copy of a fixed length needs no call.
+            match bytes[element.start..].first_chunk::<SHORT_ELEMENT_BYTES>() {
+                Some(padded) if element.end - element.start <= SHORT_ELEMENT_BYTES => {
+                    let end = out.len() + (element.end - element.start);
+                    out.extend_from_slice(padded);
+                    out.truncate(end);
+                }
+                _ => out.extend_from_slice(&bytes[element.clone()]),
+            }
+        }
     }
 
     /// Puts the entries of a memcached retrieval back in key order. A miss has none.

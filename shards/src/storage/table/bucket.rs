@@ -64,11 +64,7 @@ impl Bucket {
     /// The handle of the first entry with this hash.
     #[inline(always)]
     pub(super) fn first_match(&self, hash: u32) -> Option<Handle> {
-        Handle::from_bits(
-            *self
-                .handles
-                .get(self.matches(hash).trailing_zeros() as usize)?,
-        )
+        self.handle(self.matches(hash).lowest_one()? as usize)
     }
 
     #[inline]
