@@ -12,7 +12,7 @@ from judge.async_group import ASYNC, wait_copied
 from judge.commands import wait_loaded
 from judge.polling import wait_for
 from judge.program import COREWHEEL, resp_server, run_tool
-from judge.replica_set import ReplicaSet
+from judge.replica_set import Node, ReplicaSet
 from judge.server import Server
 from judge.suite import Case, run_functions, temporary_directory
 
@@ -172,10 +172,22 @@ def replicas_keep_the_order_of_writes() -> None:
         # A field's TTL divides the stream's transactions, and only Corewheel joins them again.
         source.call("HSET", "hash", "field", 1)
         assert_reads_see_prefixes(source, readers[:1], ("HEXPIRE", "hash", 1000, "FIELDS", 1, "field"))
+        # This Redis rejects the command, which must cost it no other write.
+        assert_reads_see_prefixes(source, readers[:1], ("JSON.SET", "document", "$", 1))
         assert source.call("WAIT", 2, 0) == 2
-        assert assert_prefix(readers[1]) == 20 * ROUNDS
+        assert readers[1].call("MGET", *COUNTERS) == source.call("MGET", *COUNTERS)
         assert readers[0].call("HTTL", "hash", "FIELDS", 1, "field")[0] > 0
         assert resp.info(source)["sync_full"] == "2"
+
+
+def assert_a_script_delays_no_other_shard(leader: Node, reader: resp.Client) -> None:
+    with leader.client() as runner, leader.client() as writer:
+        assert writer.call("CONFIG", "SET", "busy-reply-threshold", 600_000) == b"OK"
+        runner.send(resp.encode(["EVAL", "while true do end", 1, "{a}"]))
+        for number in range(20):
+            assert writer.call("SET", "{b}", number) == b"OK"
+            wait_for("the write", lambda: reader.call("GET", "{b}") == writer.call("GET", "{b}"), interval_s=0.01)
+        assert writer.call("SCRIPT", "KILL") == b"OK"
 
 
 def followers_case(name: str, *flags: str) -> Case:
@@ -186,6 +198,7 @@ def followers_case(name: str, *flags: str) -> Case:
             (follower,) = group.followers()
             with group.leader().client() as source, follower.client() as reader:
                 assert_reads_see_prefixes(source, [reader])
+                assert_a_script_delays_no_other_shard(group.leader(), reader)
 
     run.__name__ = f"{name}_followers_keep_the_order_of_writes"
     return run

@@ -55,9 +55,10 @@ impl Settings {
         if self.memcached.port == 0 || self.resolve_db(name.as_bytes()).is_some() {
             return Ok(());
         }
+        // An example with a number could rename a namespace that is in use.
         Err(ConfigError::Conflict(format!(
-            "--memcached-namespace: there is no namespace {name}; define it, as with \
-             --namespaces \"1 name={name}\""
+            "--memcached-namespace: there is no namespace {name}; name an existing one, or define \
+             it in --namespaces under a number that is free"
         )))
     }
 

@@ -4,9 +4,11 @@ use crate::exec::executor::Executor;
 use crate::exec::executor::read_through::{Needs, may_need_loads};
 use crate::mesh::scatter_gather::CoreQuery;
 use crate::replica_set::Member;
+use crate::txn::Transactions;
 use crate::txn::cut::Cut;
 use crate::txn::lock_table::{Footprint, Reach};
 use crate::txn::locks::{LockRequest, LockScope, ReadKind};
+use crate::txn::multi::Suspended;
 use crate::txn::multi::{Transaction, is_script};
 use crate::txn::one_hop::OneHopTxn;
 use crate::txn::shard_transfer::ShardTransfer;
@@ -141,6 +143,21 @@ impl ShardTask {
             }
             _ => self.footprint(),
         }
+    }
+
+    /// What it must wait for now. A cut of the WALs passes a long script on this shard alone, or the
+    /// other shards could commit nothing until that ends. The script and the requests that wait for
+    /// it have had no reply, and count as later.
+    pub(super) fn footprint_now(&self, txn: &Transactions) -> Footprint<'_> {
+        let is_wal_cut = match self {
+            ShardTask::Barrier(_) => true,
+            ShardTask::Cut(cut) => matches!(**cut, Cut::Wal(_)),
+            _ => false,
+        };
+        if is_wal_cut && txn.suspended.iter().any(Suspended::has_only_own_shard) {
+            return Footprint::of(Reach::Barrier);
+        }
+        self.footprint()
     }
 
     /// What it must stay in order with.

@@ -139,6 +139,10 @@ impl Progress {
 }
 
 impl Suspended {
+    pub(in crate::txn) fn has_only_own_shard(&self) -> bool {
+        matches!(self.owner, Owner::Connection { .. })
+    }
+
     fn new(progress: Progress, owner: Owner) -> Suspended {
         Suspended {
             progress,

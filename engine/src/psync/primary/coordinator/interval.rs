@@ -26,11 +26,28 @@ const UNLIMITED: Limits = Limits {
 pub(super) struct Interval {
     /// The commands, without `MULTI` and `EXEC`.
     bytes: Vec<u8>,
-    /// Where the commands of [`CommandKind::StandsAlone`] are.
-    alone: Vec<Range<usize>>,
+    /// What must stay out of the interval's transaction, in order.
+    isolated: Vec<Isolated>,
+    open: Option<OpenTransaction>,
     first_writer: Option<CoreId>,
     /// It has the writes of several cores, or a transaction.
     is_atomic: bool,
+}
+
+/// Commands that a replica may reject. It must not discard other clients' writes with them.
+#[derive(Debug)]
+struct Isolated {
+    range: Range<usize>,
+    is_transaction: bool,
+}
+
+/// A transaction among the writes, whose end has yet to be added.
+#[derive(Debug)]
+struct OpenTransaction {
+    start: usize,
+    /// The parts of a cross-shard write may be transactions themselves.
+    depth: u32,
+    may_be_rejected: bool,
 }
 
 impl Interval {
@@ -47,39 +64,76 @@ impl Interval {
     pub(super) fn push(&mut self, writer: CoreId, encoded: &[u8]) {
         self.is_atomic |= *self.first_writer.get_or_insert(writer) != writer;
         for (command, kind) in commands(encoded) {
-            let start = self.bytes.len();
             match kind {
-                CommandKind::Delimiter => {
-                    self.is_atomic = true;
-                    continue;
-                }
-                CommandKind::StandsAlone => self.alone.push(start..start + command.len()),
-                CommandKind::Select(_) | CommandKind::Other => {}
+                CommandKind::Multi => self.begin_transaction(),
+                CommandKind::Exec => self.end_transaction(),
+                _ => self.push_command(command, kind),
             }
-            self.bytes.extend_from_slice(command);
         }
     }
 
-    /// Keeps the commands together even if one core wrote them all.
-    pub(super) fn make_atomic(&mut self) {
-        self.is_atomic = true;
+    fn push_command(&mut self, command: &[u8], kind: CommandKind) {
+        let start = self.bytes.len();
+        self.bytes.extend_from_slice(command);
+        if matches!(kind, CommandKind::StandsAlone | CommandKind::NeedsModule) {
+            match &mut self.open {
+                Some(open) => open.may_be_rejected = true,
+                None => self.isolate(start, false),
+            }
+        }
     }
 
-    /// Appends the commands to the stream. Those that stand alone divide the transaction, and
+    /// Keeps the commands together until [`Interval::end_transaction`].
+    pub(super) fn begin_transaction(&mut self) {
+        let open = self.open.get_or_insert(OpenTransaction {
+            start: self.bytes.len(),
+            depth: 0,
+            may_be_rejected: false,
+        });
+        open.depth += 1;
+    }
+
+    pub(super) fn end_transaction(&mut self) {
+        self.open.as_mut().expect("a transaction is open").depth -= 1;
+        if let Some(ended) = self.open.take_if(|open| open.depth == 0) {
+            self.is_atomic |= ended.start < self.bytes.len();
+            if ended.may_be_rejected {
+                self.isolate(ended.start, true);
+            }
+        }
+    }
+
+    fn isolate(&mut self, start: usize, is_transaction: bool) {
+        self.isolated.push(Isolated {
+            range: start..self.bytes.len(),
+            is_transaction,
+        });
+    }
+
+    /// Appends the commands to the stream. The isolated ones divide the transaction, and
     /// `has_notes` lets a Corewheel replica join it again.
     pub(super) fn close(self, has_notes: bool, stream: &mut Vec<u8>) {
+        debug_assert!(self.open.is_none(), "no transaction spans a cut");
         if !self.is_atomic {
             return stream.extend_from_slice(&self.bytes);
         }
-        let is_joined = has_notes && !self.alone.is_empty();
+        let is_joined = has_notes && !self.isolated.is_empty();
         if is_joined {
             Note::GroupBegins.put(stream);
         }
         let mut start = 0;
-        for alone in self.alone {
-            put_transaction(&self.bytes[start..alone.start], stream);
-            start = alone.end;
-            stream.extend_from_slice(&self.bytes[alone]);
+        for Isolated {
+            range,
+            is_transaction,
+        } in self.isolated
+        {
+            put_transaction(&self.bytes[start..range.start], stream);
+            start = range.end;
+            if is_transaction {
+                put_transaction(&self.bytes[range], stream);
+            } else {
+                stream.extend_from_slice(&self.bytes[range]);
+            }
         }
         put_transaction(&self.bytes[start..], stream);
         if is_joined {
@@ -99,10 +153,12 @@ fn put_transaction(commands: &[u8], stream: &mut Vec<u8>) {
 /// What a recorded command means for a transaction around it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum CommandKind {
-    /// `MULTI` or `EXEC`.
-    Delimiter,
-    /// An older replica does not know it, and would discard the whole transaction.
+    Multi,
+    Exec,
+    /// An older replica does not know it, and would discard the whole transaction. So it is in none.
     StandsAlone,
+    /// The same holds for a replica without its module, but it stays in its client's transaction.
+    NeedsModule,
     Select(Db),
     Other,
 }
@@ -131,7 +187,8 @@ fn kind_of(args: Args<'_>) -> CommandKind {
     };
     let properties = &command.properties;
     match properties.action {
-        Action::Multi | Action::Exec => CommandKind::Delimiter,
+        Action::Multi => CommandKind::Multi,
+        Action::Exec => CommandKind::Exec,
         Action::Select => {
             let db = number::parse_u64(args.get(1)).expect("a chunk selects by number");
             CommandKind::Select(Db(db as u16))
@@ -142,6 +199,7 @@ fn kind_of(args: Args<'_>) -> CommandKind {
         {
             CommandKind::StandsAlone
         }
+        _ if command.name.contains('.') => CommandKind::NeedsModule,
         _ => CommandKind::Other,
     }
 }

@@ -105,10 +105,12 @@ impl Coordinator {
                 rests.extend(rest.map(|rest| (core, rest)));
             }
         }
-        for (core, chunk) in bodies.iter().chain(&rests) {
-            self.hold(*core, chunk);
-            self.interval.make_atomic();
-        }
+        self.interval.begin_transaction();
+        bodies
+            .iter()
+            .for_each(|(core, body)| self.hold(*core, body));
+        self.interval.end_transaction();
+        rests.iter().for_each(|(core, rest)| self.hold(*core, rest));
     }
 }
 
@@ -124,7 +126,7 @@ fn split(mut chunk: Chunk) -> (Chunk, Option<Chunk>) {
         match kind {
             CommandKind::StandsAlone => break,
             CommandKind::Select(selected) => db = selected,
-            CommandKind::Delimiter | CommandKind::Other => {}
+            _ => {}
         }
         at += command.len();
     }

@@ -252,6 +252,20 @@ fn a_command_that_older_replicas_reject_divides_no_write() {
 }
 
 #[test]
+fn a_command_of_a_module_shares_only_its_own_transaction() {
+    let mut coordinator = with_online_replica(2);
+    run(&mut coordinator, 0, &["a", "BF.ADD", "b"]);
+    run(&mut coordinator, 1, &["MULTI", "c", "JSON.SET", "EXEC"]);
+    coordinator.on_pieces(CoreId(0), vec![part(1, &["MULTI", "JSON.DEL", "EXEC"])]);
+    coordinator.on_pieces(CoreId(1), vec![part(1, &["d"])]);
+    run(&mut coordinator, 1, &["e"]);
+    assert_eq!(
+        fenced(&mut coordinator),
+        "MULTI @0 a EXEC BF.ADD MULTI b EXEC MULTI c JSON.SET EXEC MULTI JSON.DEL d EXEC MULTI e EXEC "
+    );
+}
+
+#[test]
 fn writes_that_ran_in_opposite_orders_are_appended_together() {
     let mut coordinator = with_online_replica(2);
     coordinator.on_pieces(
