@@ -56,7 +56,8 @@ def restart(node: Node, *lines: str) -> None:
 
 
 def has_compared(node: Node) -> bool:
-    return b"uncompared" not in (node.dir / "corewheel.access").read_bytes()
+    record = node.dir / "corewheel.access"
+    return record.exists() and b"uncompared" not in record.read_bytes()
 
 
 def use_password(nodes: Sequence[Node], password: str) -> None:
@@ -149,6 +150,8 @@ def loading_users_keeps_a_replaced_password() -> None:
     for node in cluster.nodes:
         node.flags += ["--aclfile", str(users)]
     with cluster:
+        # A member that compares only after the edits would report its outdated files as a difference.
+        wait_for("the first comparisons", lambda: all(map(has_compared, cluster.nodes)))
         follower = cluster.followers()[0]
         use_password(cluster.nodes, "new")
         restart(follower, "new")
