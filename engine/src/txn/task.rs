@@ -145,9 +145,9 @@ impl ShardTask {
         }
     }
 
-    /// What it must wait for now. A cut of the WALs passes a long script on this shard alone, or the
-    /// other shards could commit nothing until that ends. The script and the requests that wait for
-    /// it have had no reply, and count as later.
+    /// What it must wait for now. A cut of the WALs passes a long script on this shard alone, or
+    /// the other shards could commit nothing until that ends. The script and the requests that wait
+    /// for it have had no reply, and count as later.
     pub(super) fn footprint_now(&self, txn: &Transactions) -> Footprint<'_> {
         let is_wal_cut = match self {
             ShardTask::Barrier(_) => true,

@@ -8,8 +8,8 @@
 use crate::psync::notes::Note;
 use crate::psync::primary::effects::put_array;
 use base::slot_map::CoreId;
-use shards::command::find;
 use shards::command::properties::{Action, Attribute, Form};
+use shards::command::{Category, Command, find};
 use shards::{Db, number};
 use std::ops::Range;
 use wire::{Args, Limits, Parsed};
@@ -155,7 +155,7 @@ fn put_transaction(commands: &[u8], stream: &mut Vec<u8>) {
 pub(super) enum CommandKind {
     Multi,
     Exec,
-    /// An older replica does not know it, and would discard the whole transaction. So it is in none.
+    /// An older replica does not know it, and would discard a whole transaction, so it is in none.
     StandsAlone,
     /// The same holds for a replica without its module, but it stays in its client's transaction.
     NeedsModule,
@@ -185,7 +185,8 @@ fn kind_of(args: Args<'_>) -> CommandKind {
     let Some((_, command)) = find(args.get(0)) else {
         return CommandKind::Other;
     };
-    let properties = &command.properties;
+    let (properties, categories) = (&command.properties, command.categories_all());
+    let changes_libraries = |of: &Command| matches!(of.properties.action, Action::Library(_));
     match properties.action {
         Action::Multi => CommandKind::Multi,
         Action::Exec => CommandKind::Exec,
@@ -195,11 +196,13 @@ fn kind_of(args: Args<'_>) -> CommandKind {
         }
         _ if matches!(properties.form, Form::Fields | Form::Dispensable)
             || properties.has(Attribute::SetsFieldExpiry)
-            || command.name.eq_ignore_ascii_case("function") =>
+            || command.subcommands.iter().any(changes_libraries) =>
         {
             CommandKind::StandsAlone
         }
-        _ if command.name.contains('.') => CommandKind::NeedsModule,
+        _ if categories.has(Category::Json) || categories.has(Category::Bloom) => {
+            CommandKind::NeedsModule
+        }
         _ => CommandKind::Other,
     }
 }

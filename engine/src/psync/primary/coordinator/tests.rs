@@ -261,7 +261,8 @@ fn a_command_of_a_module_shares_only_its_own_transaction() {
     run(&mut coordinator, 1, &["e"]);
     assert_eq!(
         fenced(&mut coordinator),
-        "MULTI @0 a EXEC BF.ADD MULTI b EXEC MULTI c JSON.SET EXEC MULTI JSON.DEL d EXEC MULTI e EXEC "
+        "MULTI @0 a EXEC BF.ADD MULTI b EXEC MULTI c JSON.SET EXEC \
+         MULTI JSON.DEL d EXEC MULTI e EXEC "
     );
 }
 
