@@ -239,6 +239,7 @@ def any_group_restores_access() -> None:
     with ShardedCluster(COREWHEEL, nodes=1, flags=NO_LOCKOUT, password="lost") as cluster:
         (first,), (other,) = cluster.first.nodes, cluster.add_group("g1", 1).nodes
         cluster.call("SET", "k", "v")
+        wait_for("the first comparison", lambda: has_compared(first))
         other.password = "found"
         restart(other)
         wait_for_logins([first, other], ["found"], ["lost"])
