@@ -50,7 +50,7 @@ impl<K: Kernel> Core<K> {
         let locks = &self.executor.holds;
         if !locks.is_empty()
             && !task.fails_as_busy(&self.transfer, self.is_draining())
-            && locks.conflicts(&task.footprint_now(&self.txn))
+            && locks.conflicts(&task.blocking_footprint(&self.txn))
         {
             return self.executor.holds.enqueue(task);
         }

@@ -8,8 +8,7 @@ use crate::txn::Transactions;
 use crate::txn::cut::Cut;
 use crate::txn::lock_table::{Footprint, Reach};
 use crate::txn::locks::{LockRequest, LockScope, ReadKind};
-use crate::txn::multi::Suspended;
-use crate::txn::multi::{Transaction, is_script};
+use crate::txn::multi::{Suspended, Transaction, is_script};
 use crate::txn::one_hop::OneHopTxn;
 use crate::txn::shard_transfer::ShardTransfer;
 use base::request::{ForwardedRequest, ReplyHandle, Request};
@@ -145,10 +144,10 @@ impl ShardTask {
         }
     }
 
-    /// What it must wait for now. A cut of the WALs passes a long script on this shard alone, or
-    /// the other shards could commit nothing until that ends. The script and the requests that wait
-    /// for it have had no reply, and count as later.
-    pub(super) fn footprint_now(&self, txn: &Transactions) -> Footprint<'_> {
+    /// Its footprint, except that a cut of the WALs passes a long script on this shard alone.
+    /// Otherwise the other shards could commit nothing until that ends. The script and the requests
+    /// that wait for it have had no reply, and count as later.
+    pub(super) fn blocking_footprint(&self, txn: &Transactions) -> Footprint<'_> {
         let is_wal_cut = match self {
             ShardTask::Barrier(_) => true,
             ShardTask::Cut(cut) => matches!(**cut, Cut::Wal(_)),
